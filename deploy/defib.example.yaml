@@ -73,6 +73,13 @@ notify:
   # The address of a check at healthchecks.io, or of a program like it. It tells you when defib itself is gone.
   - { name: alive, to: heartbeat, url-file: secrets/heartbeat-url }
 
+# Example: where Talos machines send their logs. `defib audit` prints the patch for them, and `defib logs` shows the lines. Default: none.
+logs:
+  # An address of this host, with a port for TCP and UDP.
+  listen: 192.0.2.10:6050
+  # How much of the disk the lines of all machines may take, 1 to 4096.
+  mebibytes: 64
+
 # Example: what your nodes' virtual machines run on, each with a name of your choice. Default: none. docs/proxmox.md explains the steps, and
 # `defib credentials proxmox` prints the commands that make the tokens.
 hypervisors:
@@ -104,6 +111,11 @@ hypervisors:
 clusters:
   # Required: a name of your choice: a-z, 0-9, '.' and '-'.
   - name: prod
+
+    # Example: whom to call when it fails (`owner`), and where your own instructions are (`runbook`). Every screen and message about an
+    # outage shows them. Default: none.
+    owner: "Platform team, +49 30 23125 000"
+    runbook: https://wiki.example/prod-is-down
 
     # Required: the control-plane nodes, 1 to 9. No workers.
     nodes:
@@ -212,3 +224,11 @@ clusters:
       kubeconfig: edge.kubeconfig
       # The context in that kubeconfig. Default: its current one.
       context: admin@edge
+    # Example: if Cluster API manages this cluster. defib does not touch a machine that is paused, remediated or soon replaced. Default: none.
+    cluster-api:
+      # A kubeconfig of the management cluster, whose user has a client certificate, and the `context` in it.
+      kubeconfig: management.kubeconfig
+      context: defib@management
+      # The `namespace` and the `name` of the object Cluster. Default: `default`, and this cluster's name.
+      namespace: clusters
+      name: edge

@@ -206,6 +206,8 @@ pub(crate) fn watched(cluster: &Cluster, beside: bool) -> Watched {
         talos: cluster.gives(Needs::Talos),
         armed: Vec::new(),
         beside,
+        owner: cluster.owner.clone(),
+        runbook: cluster.runbook.clone(),
     }
 }
 

@@ -36,6 +36,7 @@ pub fn only_at_a_start(old: &Config, new: &Config) -> Result<(), Problems> {
         ("listen", old.listen != new.listen),
         ("metrics-listen", old.metrics_listen != new.metrics_listen),
         ("metrics", old.full_metrics != new.full_metrics),
+        ("logs", old.logs != new.logs),
         ("names", old.names != new.names),
     ];
     let walk = Walk::new(&new.file, &new.text);
@@ -69,6 +70,8 @@ impl Cluster {
             maintenance: Vec::new(),
             thresholds: Default::default(),
             lifeline: None,
+            owner: None,
+            runbook: None,
             ..cluster.clone()
         };
         asked(self) == asked(other)

@@ -13,12 +13,14 @@ use super::lifeline::{self, Places};
 use super::maintenance;
 use super::snapshots;
 use super::thresholds;
-use super::{Cluster, Credential, EtcdMetrics, Hypervisor, KubeconfigUser, Kubernetes, Node, Ports, Talos};
+use super::{Cluster, ClusterApi, Credential, EtcdMetrics, Hypervisor, KubeconfigUser, Kubernetes, Node, Ports, Talos};
 
 /// With more voters etcd is slower and no safer.
 pub(super) const NODES_MAX: usize = 9;
 /// The same limit as for the files in a folder of playbooks.
 pub(super) const ARM_MAX: usize = 64;
+/// The most characters of `owner` and `runbook`.
+const LINE_MAX: usize = 300;
 const PORTS: Ports = Ports { apiserver: 6443, etcd: 2379, talos: 50000 };
 
 /// The range of ids that Proxmox gives to VMs.
@@ -31,6 +33,8 @@ pub(super) struct Whole<'a> {
     pub(super) folder: &'a Path,
     pub(super) thresholds: &'a Thresholds,
     pub(super) hypervisors: &'a Named,
+    /// Logs are received.
+    pub(super) logs: bool,
 }
 
 /// A cluster, as far as it could be read, and the places of its parts.
@@ -50,7 +54,7 @@ pub(super) struct Read {
 
 /// Reads one entry. Parts that cannot be read are left out, and reported to `walk`.
 pub(super) fn read(walk: &Walk<'_>, node: &yaml::Node, whole: &Whole<'_>) -> Option<Read> {
-    let Whole { folder, thresholds: usual, hypervisors } = *whole;
+    let Whole { folder, thresholds: usual, hypervisors, logs } = *whole;
     let map = walk.map(node, "a cluster", &names(keys::CLUSTER))?;
     let name_node = walk.required(&map, "name");
     let name = name_node.and_then(|node| walk.name(node, "cluster name"));
@@ -83,6 +87,7 @@ pub(super) fn read(walk: &Walk<'_>, node: &yaml::Node, whole: &Whole<'_>) -> Opt
         arm_places,
         lifeline_places,
         cluster: Cluster {
+            cluster_api: cluster_api(walk, &map, folder, name.as_deref()),
             name: name.unwrap_or_default(),
             vip,
             nodes,
@@ -98,6 +103,9 @@ pub(super) fn read(walk: &Walk<'_>, node: &yaml::Node, whole: &Whole<'_>) -> Opt
             thresholds,
             snapshots,
             lifeline,
+            logs,
+            owner: line(walk, &map, "owner"),
+            runbook: line(walk, &map, "runbook"),
         },
     })
 }
@@ -270,4 +278,26 @@ fn talos(walk: &Walk<'_>, map: &Map<'_>, folder: &Path) -> Option<Talos> {
     let talosconfig = path(walk, &map, "talosconfig", folder);
     let context = map.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
     Some(Talos { talosconfig: talosconfig?, context })
+}
+
+/// `own`: the cluster's name in this file.
+fn cluster_api(walk: &Walk<'_>, map: &Map<'_>, folder: &Path, own: Option<&str>) -> Option<ClusterApi> {
+    let map = walk.map(map.get("cluster-api")?, "cluster-api", &names(keys::CLUSTER_API))?;
+    let kubeconfig = path(walk, &map, "kubeconfig", folder);
+    let context = map.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
+    let named = |key, usual: Option<&str>| map.get(key).map_or(usual.map(str::to_owned), |node| walk.name(node, key));
+    let (namespace, name) = (named("namespace", Some("default")), named("name", own));
+    let management = KubeconfigUser { kubeconfig: kubeconfig?, context };
+    Some(ClusterApi { management, namespace: namespace?, name: name? })
+}
+
+/// A text that screens and messages show on one line.
+fn line(walk: &Walk<'_>, map: &Map<'_>, key: &str) -> Option<String> {
+    let node = map.get(key)?;
+    let text = walk.text(node, key)?.trim();
+    if text.chars().any(char::is_control) || text.chars().count() > LINE_MAX {
+        walk.problem(node.place, format!("{key} must be one line of at most {LINE_MAX} characters"));
+        return None;
+    }
+    Some(text.to_owned())
 }

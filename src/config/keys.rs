@@ -3,7 +3,7 @@
 //! The reader takes the names from here, and the schema takes everything. The tables in `docs/configuration.md` are
 //! made from the schema. So all three know the same keys.
 
-use super::{cluster, hypervisors, lifeline, maintenance, metrics, notify, read, snapshots};
+use super::{cluster, hypervisors, lifeline, logs, maintenance, metrics, notify, read, snapshots};
 
 /// A key of a map.
 pub(super) struct Key {
@@ -108,6 +108,7 @@ pub(super) const FILE: &[Key] = &[
         List(&Map(RECEIVER), notify::RECEIVERS_MAX),
         "who gets messages about an outage, and who notices when defib is gone",
     ),
+    key("logs", Map(LOGS), "where Talos machines send their logs; defib receives none if this is left out"),
     key(
         "hypervisors",
         Named(HYPERVISOR, hypervisors::HYPERVISORS_MAX),
@@ -148,6 +149,15 @@ pub(super) const METRICS: &[Key] = &[
     key("token-file", Text, "a file whose first line is the token that a scrape must show; none if left out"),
 ];
 
+pub(super) const LOGS: &[Key] = &[
+    required("listen", SOCKET, "an address of this host, with a port for TCP and UDP, such as `192.0.2.10:6050`"),
+    key(
+        "mebibytes",
+        Number(1, logs::MEBIBYTES_MAX),
+        "how much of the disk the lines of all machines may take; 64 if left out",
+    ),
+];
+
 pub(super) const DISRUPTIVE: &[Key] = &[
     key("per-node", Limit, "on one node; `3 per 24h` if left out"),
     key("per-fleet", Limit, "in all clusters together; `6 per 1h` if left out"),
@@ -175,6 +185,8 @@ pub(super) const QUIET: &[Key] = &[
 
 pub(super) const CLUSTER: &[Key] = &[
     required("name", Name, "the name on every screen: a-z, 0-9, `.` and `-`. Begin it with a letter or a digit"),
+    key("owner", Text, "whom to call when it fails. Every screen and message about an outage shows it"),
+    key("runbook", Text, "where your own instructions for an outage are, such as a link. It is shown like `owner`"),
     key(
         "vip",
         Text,
@@ -213,6 +225,11 @@ pub(super) const CLUSTER: &[Key] = &[
         "hypervisor",
         Name,
         "what the nodes' virtual machines run on: a name under `hypervisors`; defib sees nothing of the hosts if this is left out",
+    ),
+    key(
+        "cluster-api",
+        Map(CLUSTER_API),
+        "if Cluster API manages it: where defib reads whether a machine is paused, remediated or soon replaced",
     ),
     key("snapshots", Map(SNAPSHOTS), "regular copies of etcd's data on this host. Needs `etcd`"),
     key(
@@ -280,6 +297,13 @@ pub(super) const PEM: &[Key] = &[
 pub(super) const TALOS: &[Key] = &[
     required("talosconfig", Text, "a file that `talosctl config new` wrote"),
     key("context", Text, "the context in that file; its current one if left out"),
+];
+
+pub(super) const CLUSTER_API: &[Key] = &[
+    required("kubeconfig", Text, "a kubeconfig of the management cluster, whose user has a client certificate"),
+    key("context", Text, "the context in that kubeconfig; its current one if left out"),
+    key("namespace", Name, "the namespace of the object `Cluster`; `default` if left out"),
+    key("name", Name, "the name of that object; this cluster's `name` if left out"),
 ];
 
 pub(super) const SNAPSHOTS: &[Key] = &[

@@ -11,6 +11,7 @@ mod fields;
 mod hypervisors;
 mod keys;
 mod lifeline;
+mod logs;
 mod machines;
 mod maintenance;
 mod metrics;
@@ -38,6 +39,7 @@ use defib_engine::threshold::Thresholds;
 pub use hypervisors::is_uuid;
 pub use hypervisors::{Endpoint, Hypervisor, Proxmox, Token, Trust};
 pub use lifeline::{Kubeconfig, Lifeline};
+pub use logs::Logs;
 pub use metrics::MetricsListen;
 pub use notify::CREDENTIALS;
 pub use notify::{Kind, Receiver};
@@ -74,6 +76,8 @@ pub struct Config {
     pub disruptive: Disruptive,
     /// Who gets messages, at most 16.
     pub notify: Vec<Receiver>,
+    /// Where machines send their logs; none: defib receives none.
+    pub logs: Option<Logs>,
     /// The hypervisors of the nodes' VMs, at most 64, names unique.
     pub hypervisors: Vec<Hypervisor>,
     /// The watched clusters; at least one, names unique.
@@ -113,6 +117,25 @@ pub struct Cluster {
     pub snapshots: Option<Schedule>,
     /// The API fallback; none: there is none.
     pub lifeline: Option<Lifeline>,
+    /// defib receives the logs of its machines.
+    pub logs: bool,
+    /// Where Cluster API keeps its objects; none: Cluster API does not manage it.
+    pub cluster_api: Option<ClusterApi>,
+    /// Whom to call when it fails.
+    pub owner: Option<String>,
+    /// Where its own instructions for an outage are.
+    pub runbook: Option<String>,
+}
+
+/// A cluster's place in Cluster API.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterApi {
+    /// The management cluster: its server, and a user with a client certificate.
+    pub management: KubeconfigUser,
+    /// The namespace of the object `Cluster`.
+    pub namespace: String,
+    /// The name of that object.
+    pub name: String,
 }
 
 /// One control-plane node.

@@ -16,7 +16,7 @@ use super::fields::{canonical, home, socket};
 use super::keys::{self, names};
 use super::machines::across;
 use super::{Cluster, Config, Mode};
-use super::{hypervisors, metrics, notify, thresholds};
+use super::{hypervisors, logs, metrics, notify, thresholds};
 
 /// The greatest size of the file in bytes.
 const BYTES_MAX: u64 = 1024 * 1024;
@@ -136,10 +136,12 @@ fn document(walk: &Walk<'_>, file: &Path, watches: bool) -> Option<(Config, Vec<
     let journal = home(folder).join(text("journal").unwrap_or("journal"));
     let playbooks = text("playbooks").map(|text| folder.join(text));
     let hypervisors = map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::read(walk, node, folder));
-    let whole = Whole { folder, thresholds: &usual, hypervisors: &hypervisors };
+    let mut own: Vec<_> = listen.into_iter().chain(metrics_listen.iter().map(|one| one.address)).collect();
+    let logs = map.get("logs").and_then(|node| logs::read(walk, node, &own));
+    own.extend(logs.map(|logs| logs.listen));
+    let whole = Whole { folder, thresholds: &usual, hypervisors: &hypervisors, logs: logs.is_some() };
     let named = if watches { walk.required(&map, "clusters") } else { map.get("clusters") };
     let read = named.map_or_else(Vec::new, |node| clusters(walk, node, &whole));
-    let own: Vec<_> = listen.into_iter().chain(metrics_listen.iter().map(|one| one.address)).collect();
     across(walk, &read, &canaries, &own);
 
     let mut armed = Vec::new();
@@ -165,6 +167,7 @@ fn document(walk: &Walk<'_>, file: &Path, watches: bool) -> Option<(Config, Vec<
             canaries,
             disruptive,
             notify,
+            logs,
             hypervisors: hypervisors.into_iter().filter_map(|(_, hypervisor)| hypervisor).collect(),
             clusters,
         },

@@ -32,7 +32,8 @@ impl Cluster {
             Needs::EtcdMetrics => self.etcd_metrics.is_some(),
             Needs::Snapshots => self.snapshots.is_some(),
             Needs::Hypervisor => self.hypervisor.is_some(),
-            Needs::Logs | Needs::ClusterApi => false,
+            Needs::Logs => self.logs,
+            Needs::ClusterApi => self.cluster_api.is_some(),
         }
     }
 }

@@ -282,6 +282,8 @@ fn settled(settings: &Settings) -> Settled {
         talos: true,
         armed: cluster.armed.iter().cloned().collect(),
         beside: settings.clusters.len() > 1,
+        owner: None,
+        runbook: None,
     });
     Settled { mode: settings.mode, watched: watched.collect(), without_journal: None, model: true }
 }

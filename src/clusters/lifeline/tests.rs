@@ -74,6 +74,10 @@ impl Scene {
             maintenance: Vec::new(),
             thresholds: defib_engine::threshold::Thresholds::default(),
             lifeline: Some(Lifeline { listen: Some(address), connections, kubeconfig: None }),
+            logs: false,
+            cluster_api: None,
+            owner: None,
+            runbook: None,
         };
         let saved = BTreeMap::from([("prod".to_owned(), route)]);
         let lifelines = Lifelines::start(std::slice::from_ref(&cluster), &saved).unwrap();

@@ -170,6 +170,10 @@ fn cluster(
         maintenance: Vec::new(),
         thresholds: defib_engine::threshold::Thresholds::default(),
         lifeline: None,
+        logs: false,
+        cluster_api: None,
+        owner: None,
+        runbook: None,
     }
 }
 

@@ -29,6 +29,10 @@ pub(super) fn cluster(world: &World, apiserver: u16) -> Cluster {
         maintenance: Vec::new(),
         thresholds: defib_engine::threshold::Thresholds::default(),
         lifeline: None,
+        logs: false,
+        cluster_api: None,
+        owner: None,
+        runbook: None,
     }
 }
 

@@ -26,11 +26,20 @@ pub struct Headline {
     pub state: Level,
     /// What that means for people who use the cluster.
     pub sentence: String,
+    /// Who is affected: what still works and what does not; null: nothing is wrong.
+    #[serde(default)]
+    pub affected: Option<String>,
     /// Since when, Unix milliseconds; null: nothing is open.
     pub since_ms: Option<i64>,
     /// The cause in a sentence with its figures, on every node that has it; null: nothing is wrong.
     #[serde(default)]
     pub cause: Option<String>,
+    /// How sure defib is of the cause: `certain`, `likely` or `unsure`; null: there is no cause.
+    #[serde(default)]
+    pub sure: Option<String>,
+    /// What changed in the hour before, on one line; null: nothing is wrong, or no change is known.
+    #[serde(default)]
+    pub changed: Option<String>,
     /// What defib does about it, or why it does nothing.
     pub doing: String,
     /// What else must be repaired and does not follow from the root, a sentence for each finding.
@@ -39,6 +48,12 @@ pub struct Headline {
     /// What a person can do, a line for each command, first about the root.
     #[serde(default)]
     pub next: Vec<String>,
+    /// Whom to call, as the configuration says.
+    #[serde(default)]
+    pub owner: Option<String>,
+    /// Where the cluster's own instructions are, as the configuration says.
+    #[serde(default)]
+    pub runbook: Option<String>,
 }
 
 /// The first step if the root began on most nodes together.
@@ -53,11 +68,16 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
         return Headline {
             state: Level::Unknown,
             sentence: "Not judged yet: the first answers are on their way.".to_owned(),
+            affected: None,
             since_ms: None,
             cause: None,
+            sure: None,
+            changed: None,
             doing: "watching.".to_owned(),
             also: Vec::new(),
             next: Vec::new(),
+            owner: about.watched.owner.clone(),
+            runbook: about.watched.runbook.clone(),
         };
     };
     let state = Level::of(status);
@@ -66,12 +86,22 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
     Headline {
         state,
         sentence: sentence(about, state, status),
+        affected: affected(state),
         since_ms: since(state, status),
         cause: cause(status),
+        sure: None,
+        changed: None,
         doing: about.typed(&doing(about, status)),
         next: next(about, (state, status), root, &also).iter().map(|step| about.typed(step)).collect(),
         also: also.iter().map(|alike| title(alike)).collect(),
+        owner: about.watched.owner.clone(),
+        runbook: about.watched.runbook.clone(),
     }
+}
+
+fn affected(state: Level) -> Option<String> {
+    let outage = "Running pods go on. Nothing new starts, what fails is not replaced, `kubectl` does not work.";
+    (state == Level::Outage).then(|| outage.to_owned())
 }
 
 /// What a person can do: the first step for each cause, then the remaining steps for the root. While a playbook repairs

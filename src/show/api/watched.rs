@@ -22,6 +22,10 @@ pub struct Watched {
     pub armed: Vec<String>,
     /// Other clusters are watched, too, so some commands must name this one.
     pub beside: bool,
+    /// Whom to call.
+    pub owner: Option<String>,
+    /// Where its own instructions are.
+    pub runbook: Option<String>,
 }
 
 impl Watched {

@@ -65,6 +65,10 @@ impl Desk {
             maintenance: Vec::new(),
             thresholds: defib_engine::threshold::Thresholds::default(),
             lifeline: Some(Lifeline { listen: None, connections: 1, kubeconfig: Some(kubeconfig) }),
+            logs: false,
+            cluster_api: None,
+            owner: None,
+            runbook: None,
         };
         Desk { folder, cluster }
     }

@@ -31,6 +31,8 @@ fn watched() -> Watched {
         talos: true,
         armed: vec!["restart-kubelet".to_owned()],
         beside: false,
+        owner: None,
+        runbook: None,
     }
 }
 
