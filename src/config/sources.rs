@@ -29,6 +29,7 @@ impl Cluster {
             Needs::Talos => self.talos.is_some(),
             Needs::Etcd => self.etcd.is_some(),
             Needs::EtcdOrTalos => self.etcd.is_some() || self.talos.is_some(),
+            Needs::KubernetesOrEtcd => self.kubernetes.is_some() || self.etcd.is_some(),
             Needs::EtcdMetrics => self.etcd_metrics.is_some(),
             Needs::Snapshots => self.snapshots.is_some(),
             Needs::Hypervisor => self.hypervisor.is_some(),

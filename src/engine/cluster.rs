@@ -468,6 +468,7 @@ impl Cluster {
             vip_holder: self.view(poll).vip_holder().cloned(),
             route: self.router.route().clone(),
             figures: figures::of(&self.view(poll)),
+            workers: self.view(poll).workers().ok().cloned(),
             unread: self.view(poll).unread(),
             store_answers: self.outbox.journal_answers(),
         };

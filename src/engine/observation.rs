@@ -19,6 +19,7 @@ mod leaders;
 mod node_leases;
 mod tls;
 mod trouble;
+mod workers;
 
 pub use certificate::{Served, ServerCertificate, renewed_before_end};
 pub use ending::{Cause, Ending};
@@ -35,6 +36,7 @@ pub use leaders::Leaders;
 pub use node_leases::NodeLeases;
 pub use tls::TlsFault;
 pub use trouble::{DiskError, Hindrance, PodTrouble, Stall, Stalled};
+pub use workers::{Worker, WorkerMachine, WorkerVm, Workers};
 
 /// A cluster's name, as configured.
 pub type ClusterId = String;

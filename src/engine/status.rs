@@ -10,7 +10,7 @@ use crate::harm::Harm;
 use crate::hold::{AUTHORITY, Hold, Judgement};
 use crate::incident::Incident;
 use crate::ledger::LimitUse;
-use crate::observation::{DefibPlace, NodeName};
+use crate::observation::{DefibPlace, NodeName, Workers};
 use crate::pause::Pause;
 use crate::proof::Proof;
 use crate::reason::UnknownReason;
@@ -62,6 +62,8 @@ pub struct Status {
     pub route: Route,
     /// The figures of every node. They are all `None` for a node that was never asked.
     pub figures: BTreeMap<NodeName, Figures>,
+    /// The nodes that are no control planes; `None`: unknown.
+    pub workers: Option<Workers>,
     /// Why defib only observes this cluster, whatever the mode; `None`: every configured credential can be read.
     pub unread: Option<Unread>,
     /// Whether the journal answers.

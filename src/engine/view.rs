@@ -17,7 +17,7 @@ use crate::limit::Disruptive;
 use crate::observation::{
     Apiserver, ClusterApi, ClusterId, Container, Credential, DiskError, Ending, EtcdMember, EtcdMembers, EtcdMetrics,
     EtcdStatus, Facts, Filesystem, KubeletLog, NodeName, Observation, OomKill, PodTrouble, ProbeFacts, ProbeKind, Seen,
-    Snapshots, Stall, TalosMachine, Target, VirtualMachine, VmState, apiserver_runs,
+    Snapshots, Stall, TalosMachine, Target, VirtualMachine, VmState, Workers, apiserver_runs,
 };
 use crate::reason::{UnknownReason, reason};
 use crate::settings::ClusterSettings;
@@ -369,6 +369,18 @@ impl<'a> View<'a> {
     pub fn unread(&self) -> Option<Unread> {
         let broken = |one: &Credential| Some(Unread { what: one.what.clone(), why: one.problem.clone()? });
         self.credentials().ok()?.iter().find_map(broken)
+    }
+
+    /// The nodes that are no control planes.
+    ///
+    /// # Errors
+    /// Why they are unknown.
+    pub fn workers(&self) -> Result<&'a Workers, UnknownReason> {
+        let look = self.look(&Target::Own(self.cluster.clone()), ProbeKind::Workers);
+        match look.facts() {
+            Some(Facts::Workers(workers)) => Ok(workers),
+            _ => Err(look.why(ProbeKind::Workers)),
+        }
     }
 
     /// The etcd snapshots of this cluster on the disk of defib's host.

@@ -29,6 +29,7 @@ pub(crate) fn suffice(names: &[&str], needs: Needs) -> bool {
         Needs::Talos => has("talos"),
         Needs::Etcd | Needs::EtcdMetrics => has("etcd"),
         Needs::EtcdOrTalos => has("etcd") || has("talos"),
+        Needs::KubernetesOrEtcd => has("kubernetes") || has("etcd"),
         Needs::Hypervisor => has("hypervisor"),
         Needs::Nothing | Needs::Program | Needs::Snapshots | Needs::Logs | Needs::ClusterApi => true,
     }

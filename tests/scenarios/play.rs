@@ -20,6 +20,7 @@ mod script;
 mod stage;
 #[path = "tell.rs"]
 mod tell;
+mod workers;
 #[path = "world.rs"]
 mod world;
 #[path = "written.rs"]

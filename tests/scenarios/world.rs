@@ -16,6 +16,7 @@ use super::answer::{Answer, answer};
 use super::credentials::{self, CREDENTIALS, Held};
 use super::hypervisor::Hypervisors;
 use super::node::Node;
+use super::workers::Workers;
 
 /// The wall clock at 00:00.0: the first of January 2026.
 pub(crate) const WALL_START_MS: i64 = 1_767_225_600_000;
@@ -39,6 +40,7 @@ pub(crate) struct World {
     pub(super) quorum_lost: bool,
     /// How many node leases have stopped, of how many that moved, and since when.
     pub(super) leases: (u64, u64, Tick),
+    workers: Workers,
     cut_off: bool,
     /// Who holds the virtual address, and whether it is ready behind it.
     holder: (NodeName, bool),
@@ -60,6 +62,7 @@ impl World {
             canaries: Answer::Well,
             quorum_lost: false,
             leases: (0, 6, Tick(0)),
+            workers: Workers::default(),
             cut_off: false,
             holder: (nodes.first().cloned().unwrap_or_default(), true),
             credentials: credentials::own(&held),
@@ -73,7 +76,7 @@ impl World {
     pub(crate) fn heal(&mut self) {
         (self.vip, self.canaries, self.quorum_lost, self.cut_off) = (Answer::Well, Answer::Well, false, false);
         (self.holder.1, self.credentials) = (true, credentials::own(&self.held));
-        self.leases.0 = 0;
+        (self.leases.0, self.workers) = (0, Workers::default());
         let nodes: Vec<NodeName> = self.nodes.keys().cloned().collect();
         self.hypervisors = Hypervisors::new(&nodes);
         self.nodes.values_mut().for_each(Node::heal);
@@ -91,6 +94,7 @@ impl World {
                 Some(("our", "snapshots")) => self.set_snapshots(clause, now)?,
                 Some(("our", "safety nets")) => self.set_nets(clause),
                 Some(("our", what)) => self.set_credential(what, clause, now)?,
+                Some(("worker", name)) => self.workers.set(name, clause, now)?,
                 Some((host, "host")) => self.hypervisors.set_host(host, clause)?,
                 Some((node, "vm")) => self.hypervisors.set_vm(node, clause)?,
                 Some((node, part)) => {
@@ -239,6 +243,7 @@ impl World {
                 ..Vip::default()
             }),
             (Target::Own(_), _) if kind == ProbeKind::Logs => Facts::Logs(self.logs(sent)),
+            (Target::Own(_), _) if kind == ProbeKind::Workers => Facts::Workers(self.workers.facts(self.leases, sent)),
             (Target::Own(_), _) if kind == ProbeKind::Snapshots => Facts::Snapshots(self.snapshots.clone()),
             (Target::Own(_), _) if kind == ProbeKind::SafetyNets => Facts::SafetyNets(self.nets.clone()),
             (Target::Own(_), _) => Facts::Credentials(self.credentials.clone()),

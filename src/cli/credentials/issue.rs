@@ -57,6 +57,13 @@ const KUBERNETES: Purpose = Purpose {
     others: &["etcd", "front-proxy", "request-header", "talos"],
 };
 
+/// The role with which the certificate for Kubernetes also shows the workers.
+const NODES_ROLE: [&str; 3] = [
+    "To let defib see which workers are Ready, allow it to list the nodes:",
+    "    kubectl create clusterrole defib --verb=list --resource=nodes",
+    "    kubectl create clusterrolebinding defib --clusterrole=defib --user=defib",
+];
+
 const ETCD: Purpose = Purpose {
     name: "etcd",
     group: None,
@@ -160,6 +167,9 @@ fn told(folder: &Path, made: &[Made]) -> Vec<String> {
     for one in made {
         let [ca, certificate, key] = one.files().map(|(name, _)| serde_json::Value::from(shown(&name)).to_string());
         lines.push(format!("    {}: {{ ca: {ca}, certificate: {certificate}, key: {key} }}", one.purpose.name));
+    }
+    if made.iter().any(|one| one.purpose.name == KUBERNETES.name) {
+        lines.extend(NODES_ROLE.map(str::to_owned));
     }
     lines
 }

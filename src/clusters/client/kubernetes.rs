@@ -278,10 +278,21 @@ impl Connection {
     /// # Errors
     /// As [`Kubernetes::get`], except that any status is an answer.
     pub async fn get(&mut self, path: &str, until: Instant) -> Result<Answer, Trouble> {
+        self.get_as(path, "*/*", BODY_BYTES_MAX, until).await
+    }
+
+    /// The same in this format, and with this limit of the body.
+    pub(super) async fn get_as(
+        &mut self,
+        path: &str,
+        accept: &'static str,
+        bytes_max: usize,
+        until: Instant,
+    ) -> Result<Answer, Trouble> {
         let mut request = hyper::Request::get(path)
             .header(HOST, self.host.clone())
             .header(USER_AGENT, HeaderValue::from_static(concat!("defib/", env!("CARGO_PKG_VERSION"))))
-            .header(ACCEPT, HeaderValue::from_static("*/*"))
+            .header(ACCEPT, HeaderValue::from_static(accept))
             .body(Empty::new())
             .map_err(Trouble::own_side)?;
         request.headers_mut().extend(self.access.authorization.clone().map(|token| (AUTHORIZATION, token)));
@@ -293,7 +304,7 @@ impl Connection {
             if response.headers().get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
                 self.line.let_go();
             }
-            let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await;
+            let body = Limited::new(response.into_body(), bytes_max).collect().await;
             let body = body.map_err(|error| of_body(error.as_ref()))?.to_bytes();
             self.busy.store(false, Ordering::Relaxed);
             if self.sender.is_closed() {

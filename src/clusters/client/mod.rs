@@ -17,6 +17,7 @@ pub mod kept;
 mod kubeconfig;
 pub mod kubernetes;
 pub mod named;
+pub mod nodes;
 pub mod talos;
 pub mod tls;
 pub(crate) mod turn;

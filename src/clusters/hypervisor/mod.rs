@@ -13,7 +13,7 @@ use std::time::Duration;
 use defib_base::awake::Instant;
 use defib_config as config;
 use defib_engine::action::{VmAt, VmDeed};
-use defib_engine::observation::{Facts, HypervisorHost, ProbeKind, Seen, VirtualMachine};
+use defib_engine::observation::{Facts, HypervisorHost, ProbeKind, Seen, VirtualMachine, WorkerVm};
 use defib_engine::record::Outcome;
 
 use crate::client::Trouble;
@@ -27,6 +27,16 @@ pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 pub trait Driver: Debug + Send + Sync {
     /// The machine of a node. Sends no request.
     fn machine(self: Arc<Self>, node: Node) -> Arc<dyn Machine>;
+
+    /// The machine of a worker, by its UUID or else by its name. Only with `closely` does it cost a request: that says
+    /// who stopped the machine, or how long it waits for a processor.
+    fn worker<'a>(
+        &'a self,
+        name: &'a str,
+        uuid: Option<&'a str>,
+        closely: bool,
+        until: Instant,
+    ) -> Answer<'a, Option<WorkerVm>>;
 
     /// Forgets which machines are the nodes of this cluster.
     fn forget(&self, cluster: &str);

@@ -18,6 +18,7 @@ pub mod run;
 pub mod stalls;
 mod starting;
 mod watched;
+mod workers;
 
 #[cfg(test)]
 mod amplified;
@@ -45,6 +46,7 @@ use tokio::sync::{Mutex, mpsc};
 use self::patience::{Deadlines, Patience};
 use self::starting::Starting;
 use self::watched::Watched;
+use self::workers::Workers;
 use crate::client::etcd::Member;
 use crate::client::exposition::Exposition;
 use crate::client::kubernetes::Kubernetes;
@@ -68,6 +70,8 @@ pub struct Observer {
     probes: BTreeMap<(Target, ProbeKind), Probe>,
     /// The nodes that have Talos.
     watched: BTreeMap<Target, Watched>,
+    /// The workers of each cluster, by its name.
+    workers: BTreeMap<String, Arc<Workers>>,
     /// The probes whose answers may have changed, as watches report them.
     changes: Mutex<mpsc::Receiver<(Target, ProbeKind)>>,
     clients: Arc<Clients>,
@@ -99,6 +103,7 @@ enum Client {
     Canary(SocketAddr),
     Certificates(Servers),
     Hypervisor(Arc<dyn Machine>),
+    Workers(Arc<Workers>),
     /// For a server without a credential: whether it takes connections.
     Port(SocketAddr),
 }
@@ -141,7 +146,12 @@ impl Observer {
             _ => None,
         };
         let watched = probes.iter().filter_map(watch).collect();
-        Observer { probes, watched, changes: Mutex::new(changes), clients, clock }
+        let workers = |((target, _), probe): (&(Target, ProbeKind), &Probe)| match &probe.client {
+            Client::Workers(workers) => Some((target.cluster()?.clone(), Arc::clone(workers))),
+            _ => None,
+        };
+        let workers = probes.iter().filter_map(workers).collect();
+        Observer { probes, watched, workers, changes: Mutex::new(changes), clients, clock }
     }
 
     /// How long the next rounds of this target are put off.
@@ -161,6 +171,12 @@ impl Observer {
             Client::Snapshots(snapshots) => Some(snapshots),
             _ => None,
         })
+    }
+
+    /// The workers of a cluster whose address is known, by name.
+    #[must_use]
+    pub fn workers(&self, cluster: &str) -> Vec<(String, IpAddr)> {
+        self.workers.get(cluster).map_or_else(Vec::new, |workers| workers.addresses())
     }
 
     /// The clock that stamps observations.
@@ -216,6 +232,9 @@ impl Observer {
         if let Some(watched) = self.watched.get(target) {
             watched.see(&observation);
         }
+        if let Some(workers) = target.cluster().and_then(|cluster| self.workers.get(cluster)) {
+            workers.see(&observation);
+        }
         observation
     }
 }
@@ -230,6 +249,7 @@ fn client(cluster: &ClusterClients, target: &Target, spec: &ProbeSpec) -> Option
         Needs::Talos => talos(),
         Needs::Etcd => etcd(),
         Needs::EtcdOrTalos => etcd().or_else(talos),
+        Needs::KubernetesOrEtcd => Some(Client::Workers(Arc::new(Workers::new(cluster)))),
         Needs::EtcdMetrics => Some(Client::Metrics(Arc::clone(node?.metrics.as_ref()?))),
         Needs::Kubernetes if spec.speaks_for == SpeaksFor::Vip => Some(Client::Vip(Arc::clone(cluster.vip.as_ref()?))),
         Needs::Kubernetes => Some(Client::Apiserver(Arc::clone(node?.apiserver.as_ref()?))),
@@ -315,6 +335,7 @@ impl Client {
             Client::Canary(address) => poll::canary::poll(address, kind, deadline).await,
             Client::Certificates(servers) => poll::certificates::poll(servers, kind, deadline).await,
             Client::Hypervisor(machine) => hypervisor::poll(machine.as_ref(), kind, closely, deadline).await,
+            Client::Workers(workers) => workers.poll(deadline).await,
             Client::Port(address) => poll::port::poll(address, kind, deadline).await,
         }
     }

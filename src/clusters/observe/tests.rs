@@ -72,6 +72,7 @@ fn wishes_for_all_that_the_configuration_allows() {
         "vip Vip vip",
         "own Own credentials",
         "own Own safety-nets",
+        "own Direct workers",
         "canary 127.0.0.1:9 Outside canary",
     ];
     assert_eq!(names(&observer), all);

@@ -29,12 +29,12 @@ pub(super) fn findings(settings: &ClusterSettings) -> Vec<(FindingKey, &'static 
         subjects.into_iter().map(move |subject| (FindingKey { rule: rule.name, subject }, rule))
     };
     // Without a hypervisor or a VIP that can be asked, the whole layer is left out, instead of a row of unknown
-    // findings. So are findings about snapshots or logs that nobody keeps, and about leases that defib may not read.
+    // findings. So are findings about snapshots or logs that nobody keeps, and about nodes that defib may not read.
     let asked = |kind: &ProbeKind| settings.sources.contains(kind);
     let hypervisor = ProbeKind::needing(Needs::Hypervisor).any(|kind| asked(&kind));
     let optional = |kind: &ProbeKind| {
         matches!(kind.spec().needs, Needs::Snapshots | Needs::Logs | Needs::Program)
-            || *kind == ProbeKind::EtcdNodeLeases
+            || matches!(kind, ProbeKind::EtcdNodeLeases | ProbeKind::Workers)
     };
     let missing = |kind: &ProbeKind| optional(kind) && !asked(kind);
     let stands = |rule: &&&'static Rule| match rule.layer() {

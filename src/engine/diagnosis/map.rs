@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use super::{Rule, apiserver, etcd, host, machine, observer};
+use super::{Rule, apiserver, etcd, host, machine, observer, workers};
 use crate::finding::{Class, Layer};
 
 /// One row of the map.
@@ -261,6 +261,12 @@ pub static EXCEPTIONS: &[Exception] = &[
         effects: &[&observer::hypervisor_unusable::RULE],
         link: Some(Link::Always),
         why: "defib no longer finds a VM that was destroyed.",
+    },
+    Exception {
+        causes: &[&workers::vm_ended::RULE, &workers::starved::RULE, &workers::memory_short::RULE],
+        effects: &[&workers::lost::RULE, &workers::flapping::RULE],
+        link: Some(Link::Always),
+        why: "defib asks a worker only after it was lost. Its fault says nothing about the control plane.",
     },
 ];
 

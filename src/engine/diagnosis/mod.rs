@@ -14,10 +14,12 @@ mod rule;
 pub(crate) mod servers;
 pub(crate) mod vip;
 mod without_talos;
+mod workers;
 
 pub use map::{Ill, Part};
 pub use place::Place;
 pub use rule::{Impact, Rule, Tag};
+pub use workers::first as worker_of;
 
 /// Every rule, from the lowest layer up. Within one [`Part`], a finding can explain those that stand behind it.
 pub static ALL: &[&Rule] = &[
@@ -118,7 +120,11 @@ pub static ALL: &[&Rule] = &[
     &apiserver::refuses::RULE,
     &apiserver::older_than_etcd::RULE,
     &apiserver::node_leases_stopped::RULE,
-    &apiserver::nodes_lost::RULE,
+    &workers::vm_ended::RULE,
+    &workers::starved::RULE,
+    &workers::memory_short::RULE,
+    &workers::lost::RULE,
+    &workers::flapping::RULE,
     &apiserver::certificate_expiring::RULE,
     &apiserver::certificate_expired::RULE,
     &apiserver::own_certificate_expired::RULE,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{
     Apiserver, ClusterApi, ClusterId, Container, Credential, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost,
     Identity, KernelLog, KubeletLog, Leaders, Logs, NodeLeases, NodeName, Path, SafetyNets, ServerCertificate,
-    Snapshots, TalosMachine, TalosServices, Target, Vip, VirtualMachine,
+    Snapshots, TalosMachine, TalosServices, Target, Vip, VirtualMachine, Workers,
 };
 
 /// One kind of probe.
@@ -47,7 +47,7 @@ pub enum SpeaksFor {
     NodesOfHost,
     /// The cluster's VIP.
     Vip,
-    /// The cluster as a whole. It is read from defib's own disk, without any connection.
+    /// The cluster as a whole. It always has an answer: from defib's own disk, or from what defib remembers.
     Cluster,
     /// No cluster: it shows whether defib's own network works.
     Observer,
@@ -68,6 +68,8 @@ pub enum Needs {
     Etcd,
     /// The credential for etcd, or the one for Talos, which passes the request on.
     EtcdOrTalos,
+    /// The credential for the API servers, or the one for etcd.
+    KubernetesOrEtcd,
     /// A port with etcd's metrics.
     EtcdMetrics,
     /// A schedule for snapshots.
@@ -270,6 +272,12 @@ probes! {
         name: "safety-nets", speaks_for: SpeaksFor::Cluster, path: Path::Own, needs: Needs::Program,
         every: ms(5_000), deadline: ms(2_000), facts: || Facts::SafetyNets(Default::default()),
     }
+    /// The workers, by their leases and the API server's list of nodes. Only one that is or was lost is asked itself.
+    Workers {
+        noun: "the workers",
+        name: "workers", speaks_for: SpeaksFor::Cluster, path: Path::Direct, needs: Needs::KubernetesOrEtcd,
+        every: ms(10_000), deadline: ms(4_000), facts: || Facts::Workers(Default::default()),
+    }
 }
 
 /// The content of a healthy answer.
@@ -328,6 +336,8 @@ pub enum Facts {
     EtcdLeaders(Leaders),
     /// Of [`ProbeKind::SafetyNets`].
     SafetyNets(SafetyNets),
+    /// Of [`ProbeKind::Workers`].
+    Workers(Workers),
 }
 
 /// The facts of one kind of probe, found by their type. So no rule can mix up the facts of two kinds.
@@ -429,6 +439,7 @@ impl ProbeKind {
             Needs::Talos => Some("`talos`"),
             Needs::Etcd => Some("`etcd`"),
             Needs::EtcdOrTalos => Some("`etcd` or `talos`"),
+            Needs::KubernetesOrEtcd => Some("`kubernetes` or `etcd`"),
             Needs::EtcdMetrics => Some("`etcd` or `etcd-metrics`"),
             Needs::Credential => Some("`kubernetes`, `etcd` or `talos`"),
             Needs::Snapshots => Some("`snapshots`"),

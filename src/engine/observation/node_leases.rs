@@ -3,9 +3,6 @@
 
 use std::time::Duration;
 
-/// A lease without a renewal for this long has missed four renewals. Kubernetes marks its node as lost after 40 to 50
-/// s.
-const STILL_AFTER: Duration = Duration::from_secs(45);
 /// Leases that stop at the same moment can appear to stop this far apart: each was renewed within 10 s, and defib reads
 /// them every 10 s.
 const TOGETHER: Duration = Duration::from_secs(30);
@@ -27,9 +24,13 @@ pub struct NodeLeases {
 }
 
 impl NodeLeases {
+    /// A lease without a renewal for this long has missed four renewals. Kubernetes marks its node as lost after 40 to
+    /// 50 s.
+    pub const STILL_AFTER: Duration = Duration::from_secs(45);
+
     /// Uses the leases that defib saw being renewed, each with the time since its last renewal.
     pub fn of<'a>(moved: impl IntoIterator<Item = (Duration, &'a str)>) -> NodeLeases {
-        let (mut still, moving): (Vec<_>, Vec<_>) = moved.into_iter().partition(|(ago, _)| *ago >= STILL_AFTER);
+        let (mut still, moving): (Vec<_>, Vec<_>) = moved.into_iter().partition(|(ago, _)| *ago >= Self::STILL_AFTER);
         still.sort_unstable();
         // The largest group that stopped together. Leases that stopped before it were already gone.
         let group = |from: usize| {

@@ -20,6 +20,7 @@ use defib_engine::observation::{
     HostTask, HypervisorHost, Identity, KernelLog, KubeletLog, Leaders, Logs, NodeLeases, Obeys, Observation, OomKill,
     Path, PodTrouble, ProbeKind, SafetyNets, Seen, Served, ServerCertificate, Service, Snapshot, Snapshots, Stage,
     Stall, Stalled, StoppedBy, TalosMachine, TalosServices, Target, TlsFault, Vip, VirtualMachine, VmState, Why,
+    Worker, WorkerMachine, WorkerVm, Workers,
 };
 use defib_engine::pause::{Pause, PauseKind};
 use defib_engine::record::{Left, Outcome, StepId};
@@ -48,7 +49,7 @@ variants! {
         EtcdRead { took }, EtcdMembers(facts), EtcdMetrics(facts), TalosMachine(facts), Apiserver(facts), Vip(facts),
         Credentials(facts), Snapshots(facts), Logs(facts), Canary, HypervisorHost(facts), HypervisorVm(facts),
         TalosStage(facts), ClusterApi(facts), TalosIdentity(facts), ApiserverVersion(facts),
-        EtcdNodeLeases(facts), Certificates(facts), EtcdLeaders(facts), SafetyNets(facts),
+        EtcdNodeLeases(facts), Certificates(facts), EtcdLeaders(facts), SafetyNets(facts), Workers(facts),
     }
     VmState {
         Running, Stopped, Paused, Prelaunch, IoError, Suspended, ShutDown, Crashed(word), Busy(word), Unlisted,
@@ -95,6 +96,10 @@ fields! {
     }
     EtcdMembers { cluster_id, members, asked_at }
     NodeLeases { moved, stopped, still_for, names }
+    Workers { all, lost, troubled, well_versions }
+    Worker { name, address, version, lost, changes, changed_ago, machine, vm }
+    WorkerMachine { memory_total_bytes, memory_available_bytes, booted_ago, oom_kills, status_versions }
+    WorkerVm { id, host, state, stopped_by, pressure_cpu_percent }
     Leaders { scheduler, controller_manager }
     EtcdMember { id, name, learner, peer_urls, client_urls }
     EtcdMetrics {

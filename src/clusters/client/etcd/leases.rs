@@ -1,7 +1,7 @@
 //! Which node leases are renewed, by their revisions: every write of a key raises its revision.
 //!
 //! defib reads only keys and revisions, and a quorum confirms each read. The pages are as small as any other answer:
-//! [`LEASES_MAX`] nodes take 28 of them. Between two looks defib remembers a name, a revision and a time for each
+//! [`NODES_MAX`] nodes take 28 of them. Between two looks defib remembers a name, a revision and a time for each
 //! lease. Not here: what the result means (the engine).
 
 use std::collections::BTreeMap;
@@ -12,6 +12,7 @@ use defib_engine::observation::NodeLeases;
 use etcd_client::GetOptions;
 
 use super::{Member, status_of};
+use crate::client::nodes::NODES_MAX;
 use crate::client::{Trouble, detail};
 
 /// Where Kubernetes keeps the node leases; the node's name follows.
@@ -20,12 +21,13 @@ const PREFIX: &str = "/registry/leases/kube-node-lease/";
 const END: &str = "/registry/leases/kube-node-lease0";
 /// A node's name has at most 253 bytes, so a page stays below the limit of an answer.
 const PAGE: i64 = 180;
-/// Kubernetes supports at most this many nodes. Further leases are ignored.
-const LEASES_MAX: usize = 5_000;
 
 /// What is remembered of each lease between two looks.
 #[derive(Debug, Default)]
-pub(super) struct Leases(BTreeMap<String, Lease>);
+pub(super) struct Leases {
+    by_node: BTreeMap<String, Lease>,
+    looked: Option<Instant>,
+}
 
 #[derive(Clone, Copy, Debug)]
 struct Lease {
@@ -39,7 +41,7 @@ struct Lease {
 impl Leases {
     /// Takes the next look. Leases that are no longer listed are forgotten.
     fn see(&mut self, listed: Vec<(String, i64)>, now: Instant) -> NodeLeases {
-        let mut before = std::mem::take(&mut self.0);
+        let mut before = std::mem::take(&mut self.by_node);
         let next = |(name, revision): (String, i64)| {
             let lease = match before.remove(&name) {
                 Some(known) if known.revision == revision => known,
@@ -47,11 +49,15 @@ impl Leases {
             };
             (name, lease)
         };
-        self.0 = listed.into_iter().map(next).collect();
-        let ago = |lease: &Lease| now.saturating_duration_since(lease.since);
-        let moved = self.0.iter().filter(|(_, lease)| lease.moved);
-        let told = NodeLeases::of(moved.map(|(name, lease)| (ago(lease), name.as_str())));
+        (self.by_node, self.looked) = (listed.into_iter().map(next).collect(), Some(now));
+        let told = NodeLeases::of(self.moved(now));
         NodeLeases { names: told.names.iter().map(|name| detail(name)).collect(), ..told }
+    }
+
+    /// The leases that were seen being renewed, each with the time since.
+    fn moved(&self, now: Instant) -> impl Iterator<Item = (Duration, &str)> {
+        let moved = self.by_node.iter().filter(|(_, lease)| lease.moved);
+        moved.map(move |(name, lease)| (now.saturating_duration_since(lease.since), name.as_str()))
     }
 }
 
@@ -63,7 +69,7 @@ impl Member {
     pub async fn node_leases(&self, deadline: Duration) -> Result<NodeLeases, Trouble> {
         let began = Instant::now();
         let (mut listed, mut from) = (Vec::new(), PREFIX.as_bytes().to_vec());
-        while listed.len() < LEASES_MAX {
+        while listed.len() < NODES_MAX {
             let (page, more) = self.page(&from, deadline.saturating_sub(began.elapsed())).await?;
             // A server that answers with other keys than requested would keep this loop running for ever.
             let Some((last, _)) = page.last().filter(|(last, _)| *last >= from) else { break };
@@ -76,9 +82,17 @@ impl Member {
                 break;
             }
         }
-        listed.truncate(LEASES_MAX);
+        listed.truncate(NODES_MAX);
         let mut leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(leases.see(listed, Instant::now()))
+    }
+
+    /// For each node, how long before the last look its lease was renewed. None unless that look is at most this old.
+    /// Nothing is asked.
+    pub fn renewals(&self, age_max: Duration) -> Option<Vec<(String, Duration)>> {
+        let leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
+        let looked = leases.looked.filter(|at| at.elapsed() <= age_max)?;
+        Some(leases.moved(looked).map(|(ago, name)| (detail(name), ago)).collect())
     }
 
     /// The next keys with their revisions, and whether more follow.

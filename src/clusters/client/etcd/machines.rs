@@ -1,4 +1,4 @@
-//! The machine of a Kubernetes node: the UUID that its kubelet read from the firmware, from the node's own object.
+//! A Kubernetes node as its own object describes it, with the UUID that its kubelet read from the firmware.
 //!
 //! Any etcd member gives it without a quorum, also for a dead node. A kubelet writes it again at each start.
 
@@ -7,28 +7,50 @@ use std::time::Duration;
 use etcd_client::GetOptions;
 use prost::Message;
 
-use super::{Member, Trouble, object, status_of};
+use super::{Member, Trouble, detail, object, status_of};
+use crate::client::nodes;
 
 /// Where Kubernetes keeps its nodes.
 const PREFIX: &str = "/registry/minions/";
+
 // `k8s.io/api/core/v1`.
 
 #[derive(Clone, PartialEq, Message)]
 struct Node {
+    #[prost(message, optional, tag = "2")]
+    spec: Option<NodeSpec>,
     #[prost(message, optional, tag = "3")]
     status: Option<NodeStatus>,
 }
 
 #[derive(Clone, PartialEq, Message)]
+struct NodeSpec {
+    #[prost(bool, tag = "4")]
+    unschedulable: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
 struct NodeStatus {
+    #[prost(message, repeated, tag = "5")]
+    addresses: Vec<NodeAddress>,
     #[prost(message, optional, tag = "7")]
     node_info: Option<NodeInfo>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct NodeAddress {
+    #[prost(string, tag = "1")]
+    r#type: String,
+    #[prost(string, tag = "2")]
+    address: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct NodeInfo {
     #[prost(string, tag = "2")]
     system_uuid: String,
+    #[prost(string, tag = "7")]
+    kubelet_version: String,
 }
 
 impl Member {
@@ -37,6 +59,14 @@ impl Member {
     /// # Errors
     /// [`Trouble`].
     pub async fn system_uuid(&self, node: &str, deadline: Duration) -> Result<Option<String>, Trouble> {
+        Ok(self.node(node, deadline).await?.map(|(_, uuid)| uuid).filter(|uuid| !uuid.is_empty()))
+    }
+
+    /// A node with that UUID, which may be empty. None if Kubernetes does not know the node.
+    ///
+    /// # Errors
+    /// [`Trouble`].
+    pub async fn node(&self, node: &str, deadline: Duration) -> Result<Option<(nodes::Node, String)>, Trouble> {
         let key = format!("{PREFIX}{node}");
         let answer = self.ask(deadline, |client| {
             let key = key.clone();
@@ -46,14 +76,21 @@ impl Member {
                 Ok(answer.kvs().first().map(|one| one.value().to_vec()))
             }
         });
-        Ok(answer.await?.and_then(|object| uuid(&object)))
+        Ok(answer.await?.and_then(|object| read(&object)))
     }
 }
 
-fn uuid(object: &[u8]) -> Option<String> {
-    let node: Node = object::read(object)?;
-    let uuid = node.status?.node_info?.system_uuid.to_ascii_lowercase();
-    Some(uuid).filter(|uuid| !uuid.is_empty())
+fn read(object: &[u8]) -> Option<(nodes::Node, String)> {
+    let Node { spec, status } = object::read(object)?;
+    let NodeStatus { addresses, node_info } = status?;
+    let info = node_info.unwrap_or_default();
+    let node = nodes::Node {
+        address: addresses.iter().find(|one| one.r#type == "InternalIP").and_then(|one| one.address.parse().ok()),
+        version: Some(detail(&info.kubelet_version)).filter(|version| !version.is_empty()),
+        cordoned: spec.is_some_and(|spec| spec.unschedulable),
+        control_plane: false,
+    };
+    Some((node, detail(&info.system_uuid).to_ascii_lowercase()))
 }
 
 #[cfg(test)]
@@ -62,8 +99,10 @@ mod tests {
 
     #[test]
     fn what_is_no_node_has_no_uuid() {
-        let info = NodeInfo { system_uuid: "00000000-0000-4000-8000-0000000000AB".to_owned() };
-        let object = object::written(&Node { status: Some(NodeStatus { node_info: Some(info) }) });
+        let uuid = |object: &[u8]| read(object).map(|(_, uuid)| uuid);
+        let info = NodeInfo { system_uuid: "00000000-0000-4000-8000-0000000000AB".to_owned(), ..NodeInfo::default() };
+        let status = Some(NodeStatus { node_info: Some(info), addresses: Vec::new() });
+        let object = object::written(&Node { spec: None, status });
         assert_eq!(uuid(&object).as_deref(), Some("00000000-0000-4000-8000-0000000000ab"));
         for other in [&b"{}"[..], b"k8s\0", b"k8s\0\xff\xff", b""] {
             assert_eq!(uuid(other), None);

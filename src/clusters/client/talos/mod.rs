@@ -19,6 +19,7 @@ mod refusal;
 pub mod state;
 pub(crate) mod watch;
 mod wire;
+mod worker;
 
 #[cfg(test)]
 mod tests;

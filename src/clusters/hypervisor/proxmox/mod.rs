@@ -17,6 +17,7 @@ mod own;
 mod privileges;
 mod round;
 mod stopped;
+mod workers;
 
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,7 @@ use std::time::Duration;
 
 use defib_base::awake::Instant;
 use defib_config as config;
-use defib_engine::observation::{HypervisorHost, VirtualMachine, Why};
+use defib_engine::observation::{HypervisorHost, VirtualMachine, Why, WorkerVm};
 use defib_engine::record::Outcome;
 use tokio::sync::Mutex as Turn;
 
@@ -78,6 +79,16 @@ impl Datacenter {
 impl Driver for Datacenter {
     fn machine(self: Arc<Self>, node: Node) -> Arc<dyn Machine> {
         Arc::new(Guest { datacenter: self, node, known: Mutex::default() })
+    }
+
+    fn worker<'a>(
+        &'a self,
+        name: &'a str,
+        uuid: Option<&'a str>,
+        closely: bool,
+        until: Instant,
+    ) -> Answer<'a, Option<WorkerVm>> {
+        Box::pin(self.worker_vm(name, uuid, closely, until))
     }
 
     fn forget(&self, cluster: &str) {

@@ -11,7 +11,6 @@ pub(crate) mod down;
 pub(super) mod followed_node;
 pub(crate) mod hung;
 pub(crate) mod node_leases_stopped;
-pub(super) mod nodes_lost;
 pub(super) mod none_ready;
 pub(super) mod not_ready;
 pub(super) mod older_than_etcd;

@@ -58,7 +58,7 @@ fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
 }
 
 /// These leases have stopped.
-pub(super) fn raised(leases: &NodeLeases) -> Verdict {
+fn raised(leases: &NodeLeases) -> Verdict {
     let NodeLeases { stopped, moved, still_for, names } = leases;
     let (time, more) = (Human(*still_for), if *stopped > names.len() as u64 { ", …" } else { "" });
     let text =
@@ -110,7 +110,7 @@ fn unexplained(view: &View<'_>, leases: &NodeLeases) -> bool {
 }
 
 /// defib asks each member by itself. The one that was watched longest has seen most leases move.
-pub(super) fn longest_watched<'a>(view: &View<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
+pub(crate) fn longest_watched<'a>(view: &View<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
     let mut why = None;
     let mut told = |node: &NodeName| match view.get::<NodeLeases>(node) {
         Ok(leases) => Some(leases),
