@@ -16,6 +16,7 @@ mod hypervisor;
 mod identity;
 mod kind;
 mod leaders;
+mod memory;
 mod node_leases;
 mod tls;
 mod trouble;
@@ -33,6 +34,7 @@ pub use hypervisor::{
 pub use identity::Identity;
 pub use kind::{Facts, Needs, PROBES, ProbeFacts, ProbeKind, ProbeSpec, SpeaksFor};
 pub use leaders::Leaders;
+pub use memory::{MemoryUser, OomKill, OomReport, RanOut};
 pub use node_leases::NodeLeases;
 pub use tls::TlsFault;
 pub use trouble::{DiskError, Hindrance, PodTrouble, Stall, Stalled};
@@ -425,17 +427,6 @@ pub struct KernelLog {
     pub disk_errors: Vec<DiskError>,
     /// What hung, the newest of each sort.
     pub stalls: Vec<Stall>,
-}
-
-/// One process that was killed because memory ran out.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OomKill {
-    /// Its name, such as `kube-apiserver`.
-    pub process: String,
-    /// The memory that it used; 0 if the log does not say.
-    pub rss_bytes: u64,
-    /// How long before the observation's `sent` it was killed, by the machine's clock.
-    pub ago: Duration,
 }
 
 /// `Maintenance.Status` of one member.

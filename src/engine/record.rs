@@ -2,7 +2,7 @@
 //!
 //! Left out: the format of a row (`journal`), which has its own version.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::action::{Action, ActionClass};
@@ -29,6 +29,8 @@ pub enum Record {
         vm: Option<u64>,
         /// The number of the guest that used most of its host's processors then, for the same purpose.
         neighbour: Option<u64>,
+        /// What the other placeholders in its steps stood for then, by name.
+        values: BTreeMap<String, String>,
     },
     /// An incident opened, changed or closed.
     Incident {

@@ -119,6 +119,8 @@ pub struct Figures {
     pub neighbour: Option<u64>,
     /// Where defib itself runs on that host, for the same purpose.
     pub defib: Option<DefibPlace>,
+    /// The other known placeholders of the steps for people, by name: see [`crate::diagnosis::Place::values`].
+    pub values: BTreeMap<String, String>,
 }
 
 /// An open finding.

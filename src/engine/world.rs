@@ -4,6 +4,8 @@
 //! Bounded by the configuration: one entry for each target and kind, one memory for each node. Left out: how old an
 //! observation may be (`view`).
 
+pub(crate) mod memory;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -32,6 +34,8 @@ pub struct World {
     pub(crate) stages: BTreeMap<NodeName, String>,
     /// The last known numbers of the virtual machines. A person needs them when the hypervisor does not answer.
     pub(crate) vms: BTreeMap<NodeName, u64>,
+    /// How the memory of each machine has changed.
+    pub(crate) memory: memory::Histories,
     /// What defib has heard of etcd's members.
     pub(crate) hearing: Hearing,
     /// How API servers last failed.
@@ -105,6 +109,7 @@ impl World {
         }
         self.hearing.fold(&observation);
         self.lapses.fold(&observation);
+        self.memory.fold(&observation);
         self.windows.fold(&observation);
         self.troubles.fold(&observation);
         self.endings.fold(&observation);

@@ -248,6 +248,9 @@ pub struct Finding {
     /// The virtual machine that used the most CPU time of the host then, if a hypervisor was asked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub neighbour: Option<u64>,
+    /// What the other placeholders in its steps for people stood for then, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub values: BTreeMap<String, String>,
 }
 
 /// The state of an incident from then on.

@@ -14,9 +14,12 @@ pub fn figures<'a>(rows: impl Iterator<Item = &'a Body>) -> BTreeMap<NodeName, F
     let mut patients: BTreeMap<&str, &NodeName> = BTreeMap::new();
     for row in rows {
         match row {
-            Body::Finding(Finding { scope, change: Change::Raised, vm: Some(vm), neighbour, .. }) => {
+            Body::Finding(Finding { scope, change: Change::Raised, vm, neighbour, values, .. })
+                if vm.is_some() || !values.is_empty() =>
+            {
                 let one = figures.entry(scope.clone()).or_default();
-                (one.vm, one.neighbour) = (Some(*vm), neighbour.or(one.neighbour));
+                (one.vm, one.neighbour) = (vm.or(one.vm), neighbour.or(one.neighbour));
+                one.values.extend(values.clone());
             }
             Body::Decision(run) => {
                 patients.insert(&run.run, &run.node);

@@ -62,10 +62,10 @@ pub fn life(body: Body, at: UnixMs) -> NewRecord {
 #[must_use]
 pub fn row(record: &Record, cluster: &str, at: UnixMs, boot: Option<&Boot>) -> NewRecord {
     let body = match record {
-        Record::Finding { key, opened, passes, text, vm, neighbour } => {
+        Record::Finding { key, opened, passes, text, vm, neighbour, values } => {
             let (Named { finding, scope }, change, text) = (named(key), change(*opened), text.clone());
             let (passes, vm, neighbour) = (*passes, *vm, *neighbour);
-            Body::Finding(body::Finding { finding, scope, change, passes, text, vm, neighbour })
+            Body::Finding(body::Finding { finding, scope, change, passes, text, vm, neighbour, values: values.clone() })
         }
         Record::Incident { incident, state, root, findings, text } => Body::Incident(body::Incident {
             incident: incident.clone(),

@@ -85,6 +85,7 @@ impl Model {
             quota_bytes: Some(2.0e9),
             db_size_bytes: Some(if node.ills.no_space { 2.0e9 } else { 4.0e7 }),
             db_in_use_bytes: Some(if node.ills.no_space { 1.99e9 } else { 3.0e7 }),
+            resident_bytes: None,
             process_start_s: Some(count(node.booted.0) / 1_000.0),
         }
     }

@@ -45,12 +45,13 @@ const MENTIONS: [&str; 6] = [
 ];
 
 /// What a person writes for a word in capitals, and the program for a name in braces. `@` is an address.
-const VALUES: [(&str, &str); 9] = [
+const VALUES: [(&str, &str); 10] = [
     ("@", "ADDRESS-OF-{node} ADDRESS OTHER HOLDER {address} {own} {list}"),
     ("https://127.0.0.1:6443", "'{server}' {server}"),
     ("101", "VMID {vm} {id}"),
     ("2048", "MIB {DEFIB_UNITS} {before} {units}"),
     ("4", "CORES"),
+    ("2Gi", "SIZE"),
     ("8e9e05c52164694d", "ID"),
     ("cp1", "GOOD BAD {node} {}"),
     ("kubelet", "{service}"),

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{CpuTimes, EtcdMetrics, Filesystem, Histogram, TalosMachine};
+use defib_engine::observation::{
+    CpuTimes, EtcdMetrics, Filesystem, Histogram, MemoryUser, OomKill, OomReport, RanOut, TalosMachine,
+};
 use defib_engine::time::Tick;
 
 use super::world::wall;
@@ -68,6 +70,11 @@ pub(crate) struct Gauges {
     /// Used, size and quota of the database.
     pub(crate) db_mib: (f64, f64, f64),
     pub(crate) memory_percent: u64,
+    /// The size of its memory, and what etcd uses of it.
+    memory_mib: u64,
+    etcd_mib: Option<f64>,
+    /// Whose memory ran out, by the kernel's reports; none: it writes no reports.
+    reports: Option<RanOut>,
     /// Available of its disk.
     disk_percent: u64,
     watchdog: bool,
@@ -94,6 +101,9 @@ impl Gauges {
             started: Tick(0),
             db_mib: (40.0, 60.0, 2_048.0),
             memory_percent: 50,
+            memory_mib: 4_096,
+            etcd_mib: None,
+            reports: None,
             disk_percent: 60,
             watchdog: true,
             clock_ms: 0,
@@ -130,6 +140,7 @@ impl Gauges {
                     iowait: self.iowait,
                     busy: self.busy,
                     booted: self.booted,
+                    memory_mib: self.memory_mib,
                     ..Gauges::new()
                 };
                 self.started = now;
@@ -140,6 +151,7 @@ impl Gauges {
             ["database", used, "of", size, "MiB"] => {
                 (self.db_mib.0, self.db_mib.1) = (number(used)?, number(size)?);
             }
+            ["uses", size, "MiB"] => self.etcd_mib = Some(number(size)?),
             ["quota", quota, "MiB"] => self.db_mib.2 = number(quota)?,
             _ => return Ok(false),
         }
@@ -161,6 +173,9 @@ impl Gauges {
             ["watchdog", state @ ("off" | "on")] => self.watchdog = *state == "on",
             ["disk", percent, "%"] => self.disk_percent = number(percent)? as u64,
             ["memory", percent, "%"] => self.memory_percent = number(percent)? as u64,
+            ["has", size, "MiB"] => self.memory_mib = number(size)? as u64,
+            ["kills", "list", "tasks"] => self.reports = Some(RanOut::Cgroup),
+            ["kills", "at", "the", "pod's", "limit"] => self.reports = Some(RanOut::Pod),
             ["clock", "ahead", by] => self.clock_ms = super::world::duration(by)?.as_millis() as i64,
             ["clock", "behind", by] => self.clock_ms = -(super::world::duration(by)?.as_millis() as i64),
             ["clock", "right"] => self.clock_ms = 0,
@@ -193,13 +208,28 @@ impl Gauges {
             db_size_bytes: Some(self.db_mib.1 * MIB),
             db_in_use_bytes: Some(self.db_mib.0 * MIB),
             process_start_s: Some(self.started.0 as f64 / 1000.0),
+            resident_bytes: self.etcd_mib.map(|mib| mib * MIB),
             ..EtcdMetrics::default()
         }
     }
 
+    /// One kill in the kernel's log.
+    pub(crate) fn kill(&self, process: &str, ago: Duration) -> OomKill {
+        let user = |name: &str, mib: u64, score_adj| MemoryUser { name: name.to_owned(), bytes: mib << 20, score_adj };
+        let users = vec![user(process, 1_470, 827), user("prometheus", 600, 932), user("kubelet", 110, -450)];
+        let report = self.reports.map(|ran_out| OomReport {
+            ran_out,
+            limit_bytes: Some(if ran_out == RanOut::Pod { 1_536 << 20 } else { 2_800 << 20 }),
+            used_bytes: 2_700 << 20,
+            first: users.clone(),
+            users,
+        });
+        OomKill { process: process.to_owned(), rss_bytes: 1_470 << 20, ago, report }
+    }
+
     /// One sample.
     pub(crate) fn machine(&self, sent: Tick) -> TalosMachine {
-        let total = 4_096 * 1024 * 1024;
+        let total = self.memory_mib << 20;
         TalosMachine {
             filesystems: vec![Filesystem {
                 mounted_on: "/var".to_owned(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{
     Apiserver, BackOff, ClusterApi, Container, EtcdMember, EtcdMembers, EtcdStatus, Facts, Failure, KernelLog,
-    KubeletLog, Leaders, NodeName, OomKill, ProbeKind, Served, Service, Stage, TalosServices, Vip,
+    KubeletLog, Leaders, NodeName, ProbeKind, Served, Service, Stage, TalosServices, Vip,
 };
 use defib_engine::time::Tick;
 
@@ -343,11 +343,7 @@ impl Node {
                 ..self.written.of_the_pod(sent)
             }),
             ProbeKind::TalosDmesg => {
-                let kill = |(process, at): &(&str, Tick)| OomKill {
-                    process: (*process).to_owned(),
-                    rss_bytes: 1_470 * 1_048_576,
-                    ago: sent.since(*at),
-                };
+                let kill = |(process, at): &(&str, Tick)| self.gauges.kill(process, sent.since(*at));
                 let oom_kills = self.kills.iter().map(kill).collect();
                 Facts::TalosDmesg(KernelLog { oom_kills, ..self.written.of_the_kernel(sent) })
             }

@@ -3,7 +3,8 @@
 //! Talos sends each record as a message, `FACILITY: PRIORITY: [TIME]: MESSAGE`. Two killers write there:
 //!
 //! - The kernel names the process: `Out of memory: Killed process 2735 (kube-apiserver) total-vm:…, anon-rss:…`, or
-//!   the same for a memory cgroup.
+//!   the same for a memory cgroup. Before that it reports who used the memory (`report`). If it then kills the whole
+//!   container (`memory.oom.group`), it logs the same process once more.
 //! - From Talos 1.12 on, Talos's own out-of-memory controller kills whole cgroups before the kernel has to. It logs the
 //!   cgroup's folder, which ends in the pod's UID. The next line has the numbers of the processes, never a name. The
 //!   sandboxes of the machine's pods show which pod has the UID. An empty list of processes means that the cgroup had
@@ -11,10 +12,13 @@
 //!
 //! All other lines are ignored. Not here: how often is too often (the engine).
 
+mod report;
+
 use std::collections::{BTreeMap, VecDeque};
 
-use defib_engine::observation::{Container, KernelLog, OomKill};
+use defib_engine::observation::{Container, KernelLog, OomKill, OomReport};
 
+use self::report::Report;
 use super::log_time::{ago, at_ms};
 
 /// The kernel's words before the name of the killed process.
@@ -23,6 +27,12 @@ const KERNEL: &str = "Killed process ";
 const AIMED: &str = "Sending SIGKILL to cgroup";
 /// The words of Talos's controller before the list of processes.
 const VICTIMS: &str = "victim processes:";
+/// The kernel's words before it kills the other processes of a container.
+const GROUP: &str = "are going to be killed due to memory.oom.group set";
+/// It has killed them all within this time.
+const GROUP_WITHIN_MS: u64 = 1_000;
+/// After the API server's kills, those of this process are kept first.
+const ETCD: &str = "etcd";
 /// The most important process, and the beginning of its pods' names.
 const APISERVER: &str = "kube-apiserver";
 const APISERVER_PODS: &str = "kube-system/kube-apiserver-";
@@ -38,6 +48,10 @@ pub struct Kills {
     by_victim: BTreeMap<Victim, VecDeque<Kill>>,
     /// The cgroup in the line before.
     aimed: Option<String>,
+    /// The kernel's report of the next kill.
+    report: Report,
+    /// When the kernel last began to kill a whole container.
+    group_at_ms: Option<i64>,
 }
 
 /// The killed process or cgroup, as the log names it.
@@ -48,10 +62,11 @@ enum Victim {
     Cgroup(String),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct Kill {
     at_ms: i64,
     rss_bytes: u64,
+    report: Option<OomReport>,
 }
 
 impl Kills {
@@ -62,6 +77,10 @@ impl Kills {
             self.aimed = field(told, "\"cgroup\":").and_then(folder);
             return;
         }
+        if message.contains(GROUP) {
+            self.group_at_ms = time(head);
+            return;
+        }
         let (victim, rss_bytes) = if let Some((_, told)) = message.split_once(VICTIMS) {
             let Some(cgroup) = self.aimed.take() else { return };
             let pids = field(told, "\"processes\":").and_then(|list| list.strip_prefix('['));
@@ -70,15 +89,26 @@ impl Kills {
             }
             (Victim::Cgroup(cgroup), 0)
         } else {
-            let Some((process, rss_bytes)) = by_the_kernel(message) else { return };
+            let Some((process, rss_bytes)) = by_the_kernel(message) else {
+                return self.report.hear(message, || time(head));
+            };
             (Victim::Process(process), rss_bytes)
         };
         let Some(at_ms) = time(head) else { return };
+        let by_kernel = matches!(victim, Victim::Process(_));
+        let report = by_kernel.then(|| std::mem::take(&mut self.report).finish(message, at_ms)).flatten();
         let kills = self.by_victim.entry(victim).or_default();
+        let just_now = |other_ms: i64| other_ms.abs_diff(at_ms) < GROUP_WITHIN_MS;
+        let again = self.group_at_ms.is_some_and(just_now) && kills.back().is_some_and(|last| just_now(last.at_ms));
+        if report.is_some() {
+            kills.iter_mut().for_each(|older| older.report = None);
+        } else if again {
+            return;
+        }
         if kills.len() == KILLS_MAX {
             kills.pop_front();
         }
-        kills.push_back(Kill { at_ms, rss_bytes });
+        kills.push_back(Kill { at_ms, rss_bytes, report });
     }
 
     /// Whether some kills name only a cgroup. Then the machine's pods are needed to find its name.
@@ -95,6 +125,7 @@ impl Kills {
             process: process.to_owned(),
             rss_bytes: kill.rss_bytes,
             ago: ago(kill.at_ms, now_unix_ms),
+            report: kill.report,
         };
         let all = self.by_victim.into_iter().flat_map(|(victim, kills)| {
             let name = victim.name(pods);
@@ -129,7 +160,7 @@ pub(super) fn reads(line: &str) -> bool {
 }
 
 fn newest(mut kills: Vec<OomKill>) -> impl Iterator<Item = OomKill> {
-    kills.sort_by_key(|kill| kill.ago);
+    kills.sort_by_key(|kill| (kill.process != ETCD, kill.ago));
     kills.into_iter().take(KILLS_MAX)
 }
 
@@ -229,6 +260,16 @@ mod tests {
     }
 
     #[test]
+    fn the_kill_of_a_whole_container_is_one_kill_of_its_process() {
+        let killed = |time: &str| {
+            format!("kern: err: [2026-02-17T09:59:{time}Z]: Out of memory: Killed process 10843 (etcd) anon-rss:5064kB")
+        };
+        let group = "kern: err: [2026-02-17T09:59:00.652105Z]: Tasks in /kubepods/burstable/pod3902af1e/ed9dcd83 are going to be killed due to memory.oom.group set";
+        let told = read(&[&killed("00.652078"), group, &killed("00.652109"), &killed("20")]);
+        assert_eq!(told.iter().map(|(_, _, ago)| *ago).collect::<Vec<_>>(), [59, 40]);
+    }
+
+    #[test]
     fn what_is_no_kill_is_none() {
         let told = read(&[
             "kern: warning: [2026-02-17T09:59:55Z]: kube-apiserver invoked oom-killer: gfp_mask=0xcc0(GFP_KERNEL), order=0, oom_score_adj=-997\n",
@@ -249,10 +290,12 @@ mod tests {
                 by_talos("2026-02-17T09:59:00Z", &format!("kubepods/besteffort/pod{}", at % 500), ["", "7"][at % 2])
             })
             .collect();
-        let mut lines = vec![first];
+        let etcd = first.replace("kube-apiserver", "etcd").replace("58:00", "58:10");
+        let mut lines = vec![first, &etcd];
         lines.extend(storm.iter().flatten().map(String::as_str));
         let told = read(&lines);
         assert_eq!((told.len(), &told[0]), (KILLS_MAX + 1, &("kube-apiserver".to_owned(), 1_541_697_536, 119)));
+        assert_eq!(told[1].0, "etcd");
         assert_eq!(read(&[first; 1_000]).len(), KILLS_MAX);
     }
 

@@ -1,5 +1,6 @@
-//! Requirement: the API server was not killed twice for lack of memory since this playbook last ran. If it was, it will
-//! be killed again: the machine is too small, and needs memory, not a restart.
+//! Requirement: the API server and etcd were not killed twice for lack of memory, lately or since this playbook last
+//! ran. If they were, they will be killed again: the machine is too small, and needs memory, not a restart. Kills on a
+//! machine that has got more memory since do not count.
 //!
 //! Source: incident B of 2025-04. An API server grew to 1.5 GiB and more within a minute, on a machine of 3 GiB that
 //! also ran etcd and the kubelet. With 5 GiB it kept running. Only a known kill counts: a log that defib cannot read
@@ -8,12 +9,13 @@
 use std::time::Duration;
 
 use super::{Case, Check, Hold, Lift};
-use crate::observation::{APISERVER, ProbeKind, TalosMachine, Target};
+use crate::diagnosis::memory::{self, ETCD, MIB};
+use crate::observation::{APISERVER, OomKill, ProbeKind, TalosMachine, Target};
 use crate::reason::{Reason, reason};
 
 pub(crate) static CHECK: Check = Check {
     name: "memory-suffices",
-    meaning: "the API server was not OOM-killed twice since this playbook ran on the node within the last hour",
+    meaning: "the API server and etcd were not OOM-killed twice within 10 minutes, nor twice since this playbook ran on the node within the last hour. Kills before the machine got more memory do not count",
     takes_duration: false,
     needs,
     judge,
@@ -24,7 +26,8 @@ const KIND: ProbeKind = ProbeKind::TalosDmesg;
 const WITHIN: Duration = Duration::from_secs(3_600);
 /// One kill may still concern the process from before the run. A second one shows that it goes on.
 const KILLS: usize = 2;
-const MIB: u64 = 1024 * 1024;
+/// Without a run, kills count for this long: twice the longest back-off of a kubelet.
+const LATELY: Duration = Duration::from_secs(600);
 
 /// defib must have asked again; an answer is not required.
 fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
@@ -32,43 +35,71 @@ fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
 }
 
 fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let (view, node) = (&case.view, case.patient);
-    let revived = case.ledger.last_run(view.cluster, node, &case.playbook.name, case.now);
-    let Some(revived) = revived.filter(|ago| *ago < WITHIN) else {
-        return Ok(reason!(
-            "{playbook} did not run on {node} within {within}",
-            playbook = case.playbook.name,
-            node,
-            within = WITHIN
-        ));
+    let (view, node, playbook) = (&case.view, case.patient, &case.playbook.name);
+    let revived = case.ledger.last_run(view.cluster, node, playbook, case.now).filter(|ago| *ago < WITHIN);
+    let kills = memory::kills(view, node);
+    let vital = |within: Duration| -> Vec<(&OomKill, Duration)> {
+        kills.iter().flatten().filter(|(kill, ago)| memory::is_vital(kill) && *ago < within).copied().collect()
     };
-    let Some(kills) = view.oom_kills(node) else {
-        return Ok(reason!(
+    let (since, lately) = (revived.map(vital).unwrap_or_default(), vital(LATELY));
+    if let Some(revived) = revived.filter(|_| since.len() >= KILLS) {
+        let reason = reason!(
+            "{process} was OOM-killed {times} times since {playbook} ran {revived} ago{size}. {advice}",
+            process = processes(&since),
+            times = since.len(),
+            playbook,
+            revived,
+            size = size(&since),
+            advice = advice(case, &since)
+        );
+        return CHECK.hold(reason, Lift::At(view.now + (WITHIN - revived)));
+    }
+    if let Some((_, ago)) = lately.iter().rev().nth(KILLS - 1) {
+        let reason = reason!(
+            "{process} was OOM-killed {times} times within {within}{size}. {advice}",
+            process = processes(&lately),
+            times = lately.len(),
+            within = LATELY,
+            size = size(&lately),
+            advice = advice(case, &lately)
+        );
+        return CHECK.hold(reason, Lift::At(view.now + (LATELY - *ago)));
+    }
+    Ok(match (revived, &kills) {
+        (None, _) => reason!("{playbook} did not run on {node} within {within}", playbook, node, within = WITHIN),
+        (Some(_), None) => reason!(
             "defib cannot tell whether {process} was OOM-killed ({why})",
             process = APISERVER,
             why = view.why(node, KIND)
-        ));
-    };
-    let since: Vec<_> = kills.iter().filter(|(kill, ago)| kill.process == APISERVER && *ago < revived).collect();
-    let Some((last, _)) = since.last().filter(|_| since.len() >= KILLS) else {
-        return Ok(reason!(
+        ),
+        (Some(_), Some(_)) => reason!(
             "{process} was OOM-killed {times} times since the last run",
-            process = APISERVER,
+            process = processes(&since),
             times = since.len()
-        ));
-    };
-    let size = if last.rss_bytes == 0 { String::new() } else { format!(", last at {} MiB", last.rss_bytes / MIB) };
-    let has = view
-        .get::<TalosMachine>(node)
-        .ok()
-        .map_or(String::new(), |machine| format!("; the machine has {} MiB", machine.memory_total_bytes / MIB));
-    CHECK.hold(reason!(
-            "{process} was OOM-killed {times} times since {playbook} ran {revived} ago{size}{has}. A control-plane node needs 5 GiB or more",
-            process = APISERVER,
-            times = since.len(),
-            playbook = case.playbook.name,
-            revived,
-            size,
-            has
-        ), Lift::At(view.now + (WITHIN - revived)))
+        ),
+    })
+}
+
+/// Who was killed.
+fn processes(kills: &[(&OomKill, Duration)]) -> String {
+    let was = |process: &str| kills.iter().any(|(kill, _)| kill.process == process);
+    match (was(APISERVER), was(ETCD)) {
+        (true, true) => format!("{APISERVER} or {ETCD}"),
+        (false, true) => ETCD.to_owned(),
+        (_, false) => APISERVER.to_owned(),
+    }
+}
+
+/// The size of the last one, to end a sentence.
+fn size(kills: &[(&OomKill, Duration)]) -> String {
+    let last = kills.last().map(|(kill, _)| kill.rss_bytes).filter(|bytes| *bytes > 0);
+    last.map_or_else(String::new, |bytes| format!(", last at {} MiB", bytes / MIB))
+}
+
+fn advice(case: &Case<'_>, kills: &[(&OomKill, Duration)]) -> String {
+    let node = case.patient;
+    match (kills.last(), case.view.get::<TalosMachine>(node)) {
+        (Some((last, _)), Ok(machine)) => memory::advice(node, last, machine.memory_total_bytes),
+        _ => format!("Give {node} more memory"),
+    }
 }

@@ -600,6 +600,7 @@ fn two_kills_after_a_revival_within_the_hour_hold_and_none_of_its_own_instant_is
             process: "kube-apiserver".to_owned(),
             rss_bytes: 0,
             ago: Duration::from_secs(*ago_s),
+            report: None,
         };
         let log = KernelLog { oom_kills: kills_s.iter().map(kill).collect(), ..KernelLog::default() };
         world.fold(seen(ProbeKind::TalosDmesg, 0, Seen::Healthy(Facts::TalosDmesg(log))));

@@ -36,24 +36,14 @@ impl Cluster {
         poll.batch.records.extend(tracks.open_early(now));
         self.tracked = tracks;
         for at in first..poll.batch.records.len() {
-            let machines = match poll.batch.records.get(at) {
-                Some(Record::Finding { key, opened: true, .. }) => self.machines(key, poll),
-                _ => None,
-            };
-            if let (Some(Record::Finding { vm, neighbour, .. }), Some(known)) =
-                (poll.batch.records.get_mut(at), machines)
-            {
-                (*vm, *neighbour) = known;
+            let Some(Record::Finding { key, opened: true, .. }) = poll.batch.records.get(at) else { continue };
+            let known = figures::of_finding(&self.view(poll), key);
+            if let Some(Record::Finding { vm, neighbour, values, .. }) = poll.batch.records.get_mut(at) {
+                (*vm, *neighbour, *values) = known;
             }
         }
         let appears = |tracked: &Tracked| tracked.rule.class.hurts() && tracked.latch.pending_since().is_some();
         self.pace.quiet = !self.tracked.values().any(appears);
-    }
-
-    /// The numbers of the virtual machines that the steps of this finding name.
-    fn machines(&self, key: &FindingKey, poll: &Poll) -> Option<(Option<u64>, Option<u64>)> {
-        let node = key.subject.node().filter(|_| self.tracked.get(key).is_some_and(|one| one.rule.needs_machines()))?;
-        Some(figures::machines(&self.view(poll), node))
     }
 
     /// The open findings, put together as incidents.

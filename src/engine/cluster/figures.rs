@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use crate::diagnosis::apiserver::oom_killed;
 use crate::diagnosis::host::vm_unprioritised::has_priority;
 use crate::diagnosis::host::who::greediest;
+use crate::diagnosis::place::{self, Values};
+use crate::diagnosis::{self, memory};
+use crate::finding::FindingKey;
 use crate::observation::{Apiserver, EtcdMetrics, EtcdStatus, HypervisorHost, NodeName, TalosMachine, VirtualMachine};
 use crate::status::Figures;
 use crate::view::View;
@@ -14,8 +18,24 @@ pub(crate) fn of(view: &View<'_>) -> BTreeMap<NodeName, Figures> {
     view.nodes().iter().map(|node| (node.clone(), of_node(view, node))).collect()
 }
 
+/// What the steps of a finding need later: the numbers of its node's virtual machine and of its neighbour, and the
+/// values of its other placeholders.
+pub(crate) fn of_finding(view: &View<'_>, key: &FindingKey) -> (Option<u64>, Option<u64>, Values) {
+    let (Some(rule), Some(node)) = (diagnosis::rule(key.rule), key.subject.node()) else { return Default::default() };
+    let (vm, neighbour) = if rule.needs_machines() { machines(view, node) } else { (None, None) };
+    let mut values = values(view, node);
+    values.retain(|name, _| rule.next.iter().any(|step| step.contains(&format!("{{{name}}}"))));
+    (vm, neighbour, values)
+}
+
+fn values(view: &View<'_>, node: &NodeName) -> Values {
+    let mut values = memory::values(view, node, oom_killed::longest(view));
+    values.extend(place::values(view.get::<VirtualMachine>(node).map(|vm| (place::OWN_HOST, vm.host.clone()))));
+    values
+}
+
 /// The number of its virtual machine, and that of the guest that uses most of its host's CPUs.
-pub(crate) fn machines(view: &View<'_>, node: &NodeName) -> (Option<u64>, Option<u64>) {
+fn machines(view: &View<'_>, node: &NodeName) -> (Option<u64>, Option<u64>) {
     let host = view.get::<HypervisorHost>(node).ok();
     (view.world.vms.get(node).copied(), host.and_then(|host| greediest(view, host)))
 }
@@ -46,5 +66,6 @@ fn of_node(view: &View<'_>, node: &NodeName) -> Figures {
         has_priority: view.get::<VirtualMachine>(node).is_ok_and(has_priority),
         neighbour,
         defib: view.get::<HypervisorHost>(node).ok().and_then(|host| host.defib.clone()),
+        values: values(view, node),
     }
 }

@@ -203,7 +203,7 @@ impl Tracked {
 
 /// The record of a finding that opened or closed.
 pub(crate) fn record(key: &FindingKey, opened: bool, passes: bool, text: String) -> Record {
-    Record::Finding { key: key.clone(), opened, passes, text, vm: None, neighbour: None }
+    Record::Finding { key: key.clone(), opened, passes, text, vm: None, neighbour: None, values: [].into() }
 }
 
 /// Every rule with every subject of a cluster. It never grows, and is judged as a whole at every poll.

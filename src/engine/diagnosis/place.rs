@@ -1,9 +1,11 @@
 //! The placeholders in the texts of a rule, and how each type of value is written into a command.
 
+use std::collections::BTreeMap;
+
 use crate::observation::DefibPlace;
 
 /// What the placeholders in the texts of a rule stand for. If a value is unknown, a word in capitals says what to fill
-/// in. A person always chooses `{any}` and `{other}` (the address of a node), `{host}` and `{cores}`.
+/// in. A person always chooses `{any}` and `{other}` (the address of a node).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Place<'a> {
     /// `{node}`: the name of the node that it is about.
@@ -26,6 +28,47 @@ pub struct Place<'a> {
     pub neighbour: Option<u64>,
     /// `{prioritise-defib}`: the command that gives defib a larger CPU share where it runs.
     pub defib: Option<&'a DefibPlace>,
+    /// What the engine has worked out for that node, by the name of the placeholder without its braces. The journal
+    /// keeps it with a finding, so a report has the same steps later.
+    pub values: Option<&'a Values>,
+}
+
+/// Placeholders by name, each with its text.
+pub(crate) type Values = BTreeMap<String, String>;
+
+/// A placeholder whose text is among the [`Place::values`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Named {
+    /// With its braces.
+    written: &'static str,
+    /// Its text if it is unknown.
+    unknown: &'static str,
+}
+
+/// What a machine has and needs, and who used it, to follow `more memory`.
+pub(crate) const MEMORY_FIGURES: Named = Named { written: "{memory-figures}", unknown: "" };
+/// The memory that a machine needs, in MiB; empty: it has enough.
+pub(crate) const MIB: Named = Named { written: "{mib}", unknown: "MIB" };
+/// The API server's memory request; empty: it needs a higher limit first.
+pub(crate) const REQUEST: Named = Named { written: "{request}", unknown: "SIZE" };
+/// The API server's new memory limit; empty: it has reached none.
+pub(crate) const LIMIT: Named = Named { written: "{limit}", unknown: "SIZE" };
+/// The host of the node's virtual machine.
+pub(crate) const OWN_HOST: Named = Named { written: "{own-host}", unknown: "the Proxmox host" };
+
+const NAMED: &[Named] = &[MEMORY_FIGURES, MIB, REQUEST, LIMIT, OWN_HOST];
+/// A step with one of these is left out while its text is empty.
+const DECISIVE: &[Named] = &[MIB, REQUEST, LIMIT];
+
+impl Named {
+    fn name(self) -> &'static str {
+        self.written.trim_matches(['{', '}'])
+    }
+}
+
+/// These placeholders as [`Place::values`].
+pub(crate) fn values(known: impl IntoIterator<Item = (Named, String)>) -> Values {
+    known.into_iter().map(|(named, text)| (named.name().to_owned(), text)).collect()
 }
 
 /// The placeholder for the command that gives a control plane priority.
@@ -45,7 +88,12 @@ impl Place<'_> {
     /// The step is still to be done there, as far as that is known.
     #[must_use]
     pub fn needs(&self, step: &str) -> bool {
-        !(self.has_priority && step.contains(PRIORITISE))
+        let needless = |named: &Named| step.contains(named.written) && self.value(*named) == Some("");
+        !(self.has_priority && step.contains(PRIORITISE) || DECISIVE.iter().any(needless))
+    }
+
+    fn value(&self, named: Named) -> Option<&str> {
+        self.values?.get(named.name()).map(String::as_str)
     }
 
     /// The text with every placeholder filled in.
@@ -70,7 +118,8 @@ impl Place<'_> {
         let text = text
             .replace(PRIORITISE, "qm set {vm} --cpuunits 1024")
             .replace("{prioritise-defib}", &self.prioritise_defib());
-        placeholders.into_iter().fold(text, |text, (name, value, unknown)| match value {
+        let named = NAMED.iter().map(|named| (named.written, Value::Name(self.value(*named)), named.unknown));
+        placeholders.into_iter().chain(named).fold(text, |text, (name, value, unknown)| match value {
             _ if !text.contains(name) => text,
             Value::Address(Some(address)) if address.contains(':') => {
                 let bare = address.trim_matches(['[', ']']);

@@ -69,6 +69,8 @@ pub struct EtcdMetrics {
     pub db_in_use_bytes: Option<f64>,
     /// `process_start_time_seconds`, since 1970.
     pub process_start_s: Option<f64>,
+    /// `process_resident_memory_bytes`.
+    pub resident_bytes: Option<f64>,
 }
 
 /// A Prometheus histogram at one time.

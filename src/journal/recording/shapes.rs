@@ -22,6 +22,7 @@ use defib_engine::observation::{
     Stall, Stalled, StoppedBy, TalosMachine, TalosServices, Target, TlsFault, Vip, VirtualMachine, VmState, Why,
     Worker, WorkerMachine, WorkerVm, Workers,
 };
+use defib_engine::observation::{MemoryUser, OomReport, RanOut};
 use defib_engine::pause::{Pause, PauseKind};
 use defib_engine::record::{Left, Outcome, StepId};
 use defib_engine::route::Route;
@@ -59,6 +60,7 @@ variants! {
     DefibPlace { Host, Vm { id, name }, Container { id, name } }
     Served { Apiserver, Etcd, EtcdPeers, Talos }
     Cause { Etcd, Certificate, Encryption, File, Setting, Port, Other, Unsaid, Killed }
+    RanOut { Machine, Cgroup, Pod }
     Stalled { Task, Processor, ClockSource, NetworkCard, Conntrack, StaticPods }
     Hindrance { Image, Pulling, Sandbox, Creation, Start, Admission }
     Event {
@@ -87,7 +89,9 @@ fields! {
     KernelLog { oom_kills, disk_errors, stalls }
     Stall { what, line, ago }
     PodTrouble { what, said, ago }
-    OomKill { process, rss_bytes, ago }
+    OomKill { process, rss_bytes, ago, report }
+    OomReport { ran_out, limit_bytes, used_bytes, users, first }
+    MemoryUser { name, bytes, score_adj }
     DiskError { device, line, ago, lasts }
     BackOff { length, first_said_ago, last_said_ago }
     EtcdStatus {
@@ -105,7 +109,7 @@ fields! {
     EtcdMetrics {
         fsync, commit, has_leader, is_leader, leader_changes, heartbeat_send_failures, peer_sent_failures,
         received_bytes or Vec::new(), proposals_failed, slow_apply, peer_round_trip, quota_bytes, db_size_bytes,
-        db_in_use_bytes, process_start_s,
+        db_in_use_bytes, process_start_s, resident_bytes,
     }
     Histogram { buckets, sum, count }
     TalosMachine {

@@ -108,9 +108,10 @@ fn each() -> Vec<BoxedStrategy<Body>> {
         text().prop_map(Body::Stop).boxed(),
         any::<(String, String)>().prop_map(|(by, text)| Body::Journal(Acknowledged { by, text })).boxed(),
         any::<std::collections::BTreeMap<String, String>>().prop_map(Body::Layers).boxed(),
-        (any::<Words3>(), (change(), any::<bool>()), any::<(Option<u64>, Option<u64>)>())
-            .prop_map(|((finding, scope, text), (change, passes), (vm, neighbour))| {
-                Body::Finding(Finding { finding, scope, change, passes, text, vm, neighbour })
+        (any::<Words3>(), (change(), any::<bool>()), any::<(Option<u64>, Option<u64>, Option<(String, String)>)>())
+            .prop_map(|((finding, scope, text), (change, passes), (vm, neighbour, value))| {
+                let values = value.into_iter().collect();
+                Body::Finding(Finding { finding, scope, change, passes, text, vm, neighbour, values })
             })
             .boxed(),
         (incident, named())

@@ -110,8 +110,15 @@ fn open_incidents_and_what_runs_left_open_are_told_to_the_next_process() {
     assert_eq!(found, ["restart-kubelet"], "an acknowledgement ends the whole escalation on its node");
     // The run's leftovers end with their finding.
     let opened = open(live.path());
-    let cleared =
-        Record::Finding { key: down, opened: false, passes: false, text: String::new(), vm: None, neighbour: None };
+    let cleared = Record::Finding {
+        key: down,
+        opened: false,
+        passes: false,
+        text: String::new(),
+        vm: None,
+        neighbour: None,
+        values: [].into(),
+    };
     write(&opened.journal, records(vec![row(&cleared)])).unwrap();
     drop(opened);
     let found: Vec<String> = lefts(&restore::saved(&open(live.path()), None));

@@ -64,6 +64,9 @@ impl Cluster {
         for (_, one) in self.findings.values().filter(|(_, one)| one.vm.is_some()) {
             status.figures.entry(one.scope.clone()).and_modify(|own| (own.vm, own.neighbour) = (one.vm, one.neighbour));
         }
+        for (_, one) in self.findings.values() {
+            status.figures.entry(one.scope.clone()).and_modify(|own| own.values.extend(one.values.clone()));
+        }
         let shown = self.shown.as_ref().map(|(_, shown)| shown);
         if let Some(shown) = shown {
             status.passing = shown.passing.iter().filter_map(|one| restore::key(&one.finding, &one.scope)).collect();

@@ -18,7 +18,7 @@ const BUCKETS_MAX: usize = 64;
 const PEERS_MAX: usize = 16;
 
 /// Every sample that is read.
-const NAMES: [&str; 21] = [
+const NAMES: [&str; 22] = [
     "etcd_disk_wal_fsync_duration_seconds_bucket",
     "etcd_disk_wal_fsync_duration_seconds_sum",
     "etcd_disk_wal_fsync_duration_seconds_count",
@@ -40,6 +40,7 @@ const NAMES: [&str; 21] = [
     "etcd_mvcc_db_total_size_in_use_in_bytes",
     "process_start_time_seconds",
     "etcd_network_peer_received_bytes_total",
+    "process_resident_memory_bytes",
 ];
 
 /// Scrapes once. An answer with 200 and without etcd's metrics comes from another server.
@@ -107,6 +108,7 @@ fn note(metrics: &mut EtcdMetrics, sample: &Sample<'_>) {
         "etcd_mvcc_db_total_size_in_bytes" => &mut metrics.db_size_bytes,
         "etcd_mvcc_db_total_size_in_use_in_bytes" => &mut metrics.db_in_use_bytes,
         "process_start_time_seconds" => &mut metrics.process_start_s,
+        "process_resident_memory_bytes" => &mut metrics.resident_bytes,
         _ => return,
     };
     *figure = Some(value);
@@ -219,6 +221,7 @@ etcd_network_peer_sent_failures_total{To="b"} 5
             db_in_use_bytes: Some(19.0),
             process_start_s: Some(20.0),
             received_bytes: vec![(0x1f, 21.0)],
+            resident_bytes: Some(22.0),
         };
         assert_eq!(read(&text), expected);
     }

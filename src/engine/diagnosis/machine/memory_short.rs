@@ -3,6 +3,10 @@
 //! Raised below [`RAISED_BELOW`] % of `MemAvailable`, clear from [`CLEAR_FROM`] %. Source: incident B of 2025-04. The
 //! kernel kept killing the API server on a machine of 3 GiB, and nobody saw that it was short of memory.
 
+use std::time::Duration;
+
+use crate::diagnosis::apiserver::oom_killed::{MORE, REQUEST};
+use crate::diagnosis::memory::{self, MIB};
 use crate::diagnosis::{Ill, Part, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
@@ -16,9 +20,9 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "less than 10 % of the machine's memory is available (clears from 15 %). The kernel may soon kill a process, such as the API server",
     title: "{node} is short of memory",
     next: &[
-        "Every control-plane node needs 5 GiB of memory or more. Change one at a time. Begin with a node whose API server does not run. Go on only when `defib check` shows `✓ ok` for its etcd and its API server.",
-        "On Proxmox: `qm set {vm} --memory 5120`, then `qm reboot {vm}`.",
-        "See which process uses most of it: `talosctl -n {address} processes --sort rss`.",
+        MORE,
+        "Begin with a node whose API server does not run. Go on only when `defib check` shows `✓ ok` for its etcd and its API server. To see who uses the memory now: `talosctl -n {address} processes --sort rss`.",
+        REQUEST,
     ],
     without_talos: &[],
     part: Part::Memory,
@@ -54,8 +58,6 @@ pub(crate) static CLEAR_FROM: Threshold = Threshold {
     source: "half more than the limit that opens it",
 };
 
-const MIB: u64 = 1024 * 1024;
-
 fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
     let Subject::Node(node) = subject else { return Verdict::Clear };
     let machine = match view.get::<TalosMachine>(node) {
@@ -71,7 +73,8 @@ fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
         return Verdict::Clear;
     }
     let (left, of) = (available / MIB, total / MIB);
-    Verdict::raised(format!("{left} MiB of {of} MiB available, {percent} % (limit {limit} %)"))
+    let grown = memory::grown(view, node, Duration::ZERO);
+    Verdict::raised(format!("{left} MiB of {of} MiB available, {percent} % (limit {limit} %){grown}"))
         .began(view.look_node(node, ProbeKind::TalosMachine).asked_ago(view.now))
         .grave(percent * 2 <= limit)
 }

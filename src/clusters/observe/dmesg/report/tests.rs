@@ -1,0 +1,119 @@
+//! Reports that real kernels wrote, with Talos's beginning before each line.
+
+use defib_engine::observation::OomKill;
+
+use super::super::Kills;
+use super::*;
+
+const MIB: u64 = 1 << 20;
+
+/// Linux 6.11, the whole machine. From public notes on the OOM killer, without the stack trace and the zones.
+const MACHINE: &str = "\
+stress-ng-vm invoked oom-killer: gfp_mask=0x440dc0(GFP_KERNEL_ACCOUNT|__GFP_COMP|__GFP_ZERO), order=0, oom_score_adj=1000
+8810 total pagecache pages
+2097022 pages RAM
+0 pages HighMem/MovableOnly
+67366 pages reserved
+0 pages cma reserved
+Tasks state (memory values in pages):
+[  pid  ]   uid  tgid total_vm      rss rss_anon rss_file rss_shmem pgtables_bytes swapents oom_score_adj name
+[    111]     0   111      431      289       32      257         0    49152        0             0 sh
+[    114]     0   114     7500     4676       96      452      4128    90112        0         -1000 stress-ng
+[    115]     0   115     7501      270       84      186         0    61440        0         -1000 stress-ng-vm
+[    116]     0   116  2628942  1995298  1995157      141         0 16052224        0          1000 stress-ng-vm
+oom-kill:constraint=CONSTRAINT_NONE,nodemask=(null),cpuset=/,mems_allowed=0,global_oom,task_memcg=/,task=stress-ng-vm,pid=116,uid=0
+Out of memory: Killed process 116 (stress-ng-vm) total-vm:10515768kB, anon-rss:7980628kB, file-rss:564kB, shmem-rss:0kB, UID:0 pgtables:15676kB oom_score_adj:1000";
+
+/// Talos with Linux 5: the last rows of a table in siderolabs/talos issue 4857. The first two lines are added.
+const TALOS: &str = "\
+524158 pages RAM
+[  pid  ]   uid  tgid total_vm      rss pgtables_bytes swapents oom_score_adj name
+[   1309]     0  1309   465559     6442   499712        0          -999 kubelet
+[   1448]     0  1448      362       32    45056        0             0 udevd
+[   1456]     0  1456   177754      569   110592        0          -499 containerd-shim
+[   1476]    60  1476  3228308   438392  3731456        0          -998 etcd
+oom-kill:constraint=CONSTRAINT_NONE,nodemask=(null),cpuset=runtime,mems_allowed=0,global_oom,task_memcg=/system/runtime,task=udevd,pid=1448,uid=0
+Out of memory: Killed process 1448 (udevd) total-vm:1448kB, anon-rss:124kB, file-rss:4kB, shmem-rss:0kB, UID:0 pgtables:44kB oom_score_adj:0";
+
+/// A cgroup on POWER, whose pages have 64 KiB. From a patch for the kernel's test of zswap.
+const LARGE_PAGES: &str = "\
+[  pid  ]   uid  tgid total_vm      rss rss_anon rss_file rss_shmem pgtables_bytes swapents oom_score_adj name
+[ 177372]     0 177372      571        0        0        0         0    51200       96             0 test_zswap
+oom-kill:constraint=CONSTRAINT_MEMCG,nodemask=(null),cpuset=/,mems_allowed=0,oom_memcg=/no_zswap_test,task_memcg=/no_zswap_test,task=test_zswap,pid=177372,uid=0
+Memory cgroup out of memory: Killed process 177372 (test_zswap) total-vm:36544kB, anon-rss:0kB, file-rss:0kB, shmem-rss:0kB, UID:0 pgtables:50kB oom_score_adj:0";
+
+/// Each text is logged in a minute of its own, two minutes after the one before.
+fn read(texts: &[&str]) -> Vec<OomKill> {
+    let mut kills = Kills::default();
+    for (at, text) in texts.iter().enumerate() {
+        text.lines()
+            .for_each(|line| kills.hear(&format!("kern:    info: [2026-02-17T09:{:02}:00Z]: {line}\n", at * 2)));
+    }
+    kills.finish(&[], 1_771_322_400_000).oom_kills
+}
+
+fn report(text: &str) -> OomReport {
+    read(&[text]).remove(0).report.unwrap()
+}
+
+fn named(users: &[MemoryUser]) -> Vec<(&str, u64, i64)> {
+    users.iter().map(|user| (user.name.as_str(), user.bytes / MIB, user.score_adj)).collect()
+}
+
+#[test]
+fn a_table_names_who_used_the_machine_and_whom_the_kernel_kills_first() {
+    let machine = report(MACHINE);
+    assert_eq!((machine.ran_out, machine.limit_bytes), (RanOut::Machine, Some((2_097_022 - 67_366) * 4_096)));
+    assert_eq!(named(&machine.users), [("stress-ng-vm", 7_793, 1_000), ("stress-ng", 16, -1_000), ("sh", 0, 0)]);
+    assert_eq!(named(&machine.first), [("stress-ng-vm", 7_793, 1_000), ("sh", 0, 0)]);
+    assert_eq!(machine.used_bytes, (32 + 4_224 + 84 + 1_995_157) * 4_096);
+    // The kernel killed the smallest process, because the largest is protected.
+    let talos = report(TALOS);
+    assert_eq!(named(&talos.users)[0], ("etcd", 1_712, -998));
+    assert_eq!(named(&talos.first), [("udevd", 0, 0), ("etcd", 1_712, -998), ("containerd-shim", 2, -499)]);
+}
+
+#[test]
+fn the_size_of_a_page_comes_from_the_victim() {
+    let resident = LARGE_PAGES.replace("571        0        0", "571      160      160");
+    assert_eq!(named(&report(&resident).users), [("test_zswap", 10, 0)]);
+}
+
+#[test]
+fn the_limit_of_a_pod_is_not_that_of_all_pods() {
+    let of = |cgroup: &str| {
+        let text = format!("memory: usage 51200kB, limit 51200kB, failcnt 125\n{LARGE_PAGES}");
+        let report = report(&text.replace("oom_memcg=/no_zswap_test", &format!("oom_memcg={cgroup}")));
+        assert_eq!(report.limit_bytes, Some(50 * MIB));
+        report.ran_out
+    };
+    let pods = ["/kubepods/burstable/pod3902af1e/ed9dcd83", "/kubepods.slice/kubepods-podf9411888_a753.slice"];
+    assert_eq!(pods.map(of), [RanOut::Pod; 2]);
+    assert_eq!(["/kubepods", "/kubepods.slice", "/podruntime/etcd"].map(of), [RanOut::Cgroup; 3]);
+}
+
+#[test]
+fn a_report_belongs_to_one_kill_and_only_the_newest_of_a_process_is_kept() {
+    let (table, kill) = MACHINE.rsplit_once('\n').unwrap();
+    let reported = |texts: &[&str]| read(texts).iter().map(|kill| kill.report.is_some()).collect::<Vec<_>>();
+    assert_eq!(reported(&[MACHINE, kill]), [true, false]);
+    assert_eq!(reported(&[MACHINE, TALOS, MACHINE]), [false, true, true]);
+    assert_eq!(reported(&[table, kill]), [false], "the table is two minutes older");
+}
+
+#[test]
+fn a_long_table_is_bounded_and_a_broken_one_does_no_harm() {
+    let (table, end) = TALOS.split_once("oom-kill:").unwrap();
+    let rows: String = (2_000..12_000).map(|pid| format!("[{pid}] 0 {pid} 9 1 0 0 0 7 up {pid}\n")).collect();
+    let long = report(&format!("{table}{rows}oom-kill:{end}"));
+    assert_eq!((long.users.len(), long.users[0].name.as_str()), (USERS_MAX, "etcd"));
+    assert_eq!(
+        (long.used_bytes, long.users[5].name.get(..5)),
+        (report(TALOS).used_bytes + 10_000 * 4_096, Some("7 up "))
+    );
+    for absurd in ["9223372036854775807", "-1", "0", "é"] {
+        for figure in ["2097022", "1995298", "2628942", "10515768", "1000"] {
+            assert_eq!(read(&[&MACHINE.replace(figure, absurd)]).len(), 1);
+        }
+    }
+}
