@@ -80,6 +80,7 @@ impl Model {
                 (slow, Seen::Healthy(Facts::TalosContainers(containers(name, node, self.vip.way))))
             }
             ProbeKind::TalosKubeletLog => (slow, Seen::Healthy(Facts::TalosKubeletLog(self.kubelet_log(node)))),
+            ProbeKind::TalosDmesg => (slow, Seen::Healthy(Facts::TalosDmesg(node.kernel_log(self.now)))),
             ProbeKind::EtcdStatus | ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
                 let (after, seen) = self.etcd(name, node, kind);
                 (slow + after, seen)
@@ -123,8 +124,7 @@ impl Model {
                 (_, Seen::Healthy(_)) => (slow, Seen::Healthy(kind.empty_facts())),
                 failed => failed,
             },
-            // Nothing in the model changes these. The kernel log reports no OOM kill: short memory shows only in the
-            // figures.
+            // Nothing in the model changes these.
             _ => (slow, Seen::Healthy(kind.empty_facts())),
         }
     }

@@ -460,7 +460,7 @@ fn turn_machine(node: &mut Node, kind: Kind, ill: bool, now: Tick) {
         Kind::Reboot if ill && node.machine != Machine::Off => node.reboot(now),
         Kind::Starve => node.ills.starved = ill,
         Kind::Overcommit => node.ills.overcommitted = ill,
-        Kind::SmallMachine => node.ills.small_since = ill.then_some(now),
+        Kind::SmallMachine => node.set_small(ill, now),
         Kind::ShortMemory => node.ills.memory_short = ill,
         Kind::WrongClock => node.ills.clock_offset_ms = if ill { 10_000 } else { 0 },
         Kind::KillVipAgent if ill && node.vip_agent.runs() => node.vip_agent = Process::Hung,

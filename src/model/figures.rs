@@ -1,7 +1,5 @@
 //! The figures that the model's etcd members and machines report, counted up as time passes.
 
-use std::time::Duration;
-
 use defib_engine::observation::{
     CpuTimes, EtcdMember, EtcdMembers, EtcdMetrics, Filesystem, Histogram, NodeName, TalosMachine,
 };
@@ -16,8 +14,6 @@ const WRITES: f64 = 2.0;
 /// The uptime of a machine that has not rebooted since the model started.
 const UP_FOR_S: u64 = 3 * 24 * 3_600;
 const GIB: u64 = 1 << 30;
-/// The free memory of a machine with 3 GiB while its API server does not run.
-const SMALL_FREE: u64 = GIB;
 
 /// The counters of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -90,20 +86,6 @@ impl Model {
         }
     }
 
-    fn memory_available_bytes(&self, node: &Node) -> u64 {
-        match (node.ills.small_since, node.outgrows_at()) {
-            _ if node.ills.memory_short => GIB / 10,
-            (None, _) => 5 * GIB,
-            (Some(_), None) => SMALL_FREE,
-            (Some(_), Some(at)) => {
-                // The free memory falls evenly to zero. Then the kernel kills the largest process.
-                let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
-                let (left, whole) = (millis(at.since(self.now)), millis(node.outgrows_within()));
-                SMALL_FREE / whole * left.min(whole)
-            }
-        }
-    }
-
     fn boot_time_s(&self, node: &Node) -> u64 {
         let begins_s = u64::try_from(BEGINS.0 / 1_000).unwrap_or(0);
         if node.booted == Tick(0) { begins_s - UP_FOR_S } else { begins_s + node.booted.0 / 1_000 }
@@ -112,8 +94,8 @@ impl Model {
     pub(super) fn machine(&self, node: &Node) -> TalosMachine {
         let counters = &node.counters;
         TalosMachine {
-            memory_total_bytes: if node.ills.small_since.is_some() { 3 * GIB } else { 8 * GIB },
-            memory_available_bytes: self.memory_available_bytes(node),
+            memory_total_bytes: node.memory_bytes,
+            memory_available_bytes: node.memory_available_bytes(self.now),
             boot_time_s: self.boot_time_s(node),
             cpu: CpuTimes {
                 user_s: counters.busy_s,

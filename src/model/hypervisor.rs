@@ -31,7 +31,7 @@ const THREADS: u64 = 16;
 const MEMORY_BYTES: u64 = 64 << 30;
 /// The virtual processors and the memory of each guest, and of all other guests of a host together.
 const GUEST_THREADS: u64 = 4;
-const GUEST_BYTES: u64 = 8 << 30;
+const GUEST_BYTES: u64 = super::memory::USUAL_BYTES;
 const OTHERS_THREADS: u64 = 8;
 const OTHERS_BYTES: u64 = 16 << 30;
 /// The VM of the first node has the number after this one.
@@ -440,7 +440,7 @@ fn virtual_machine(guest: &Guest, node: &Node) -> VirtualMachine {
         cpu_units_beside: Some(UNITS_DEFAULT),
         cpu_percent,
         pressure_cpu_percent: cpu_percent.map(|_| if node.ills.lacks_cpu() { 85.0 } else { 1.0 }),
-        memory_bytes: Some(GUEST_BYTES),
+        memory_bytes: Some(node.memory_bytes),
         ..VirtualMachine::default()
     }
 }

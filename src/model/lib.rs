@@ -11,6 +11,7 @@ pub mod fault;
 pub mod figures;
 pub mod hypervisor;
 pub mod lottery;
+mod memory;
 pub mod node;
 pub mod story;
 pub mod vip;

@@ -161,6 +161,10 @@ pub struct Node {
     pub wait: Option<(Duration, Tick)>,
     /// Since when the API server fails its liveness probe.
     fails_since: Option<Tick>,
+    /// The size of its memory.
+    pub memory_bytes: u64,
+    /// When its kernel killed the API server for lack of memory, since it booted.
+    pub(super) oom_kills: Vec<Tick>,
     /// The active faults.
     pub ills: Ills,
     /// The counters for its figures.
@@ -186,6 +190,8 @@ impl Node {
             deaths: 0,
             wait: None,
             fails_since: None,
+            memory_bytes: super::memory::USUAL_BYTES,
+            oom_kills: Vec::new(),
             ills: Ills::default(),
             counters: Counters::default(),
         }
@@ -285,6 +291,7 @@ impl Node {
         self.kill_kubelet(now);
         (self.etcd, self.apiserver, self.vip_agent) = (Process::Dead(now), Process::Dead(now), Process::Dead(now));
         (self.ills.runtime_hangs, self.ills.pods_lost) = (false, false);
+        self.oom_kills.clear();
     }
 
     /// Ends everything and stays off.
@@ -343,6 +350,9 @@ impl Node {
         let dies_at_once = self.ills.apiserver_cannot_start && age >= Duration::from_secs(2);
         let finds_no_store = !store_serves && age >= GIVES_UP_AFTER && age < GIVES_UP_AFTER * 2;
         let outgrows = self.outgrows_at().is_some_and(|at| now >= at);
+        if outgrows {
+            self.log_oom_kill(now);
+        }
         if dies_at_once || finds_no_store || outgrows {
             self.kill_apiserver(now);
             // The other causes take effect after some time, and no log names them.

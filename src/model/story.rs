@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Model;
 use super::fault::{Fault, Kind};
+use super::memory::SMALL_BYTES;
 use super::vip::Way;
 
 /// A single fault is ended after this long. Faults that end by themselves do so sooner.
@@ -62,7 +63,11 @@ impl Story {
     /// The cluster of the story, with all nodes healthy.
     #[must_use]
     pub fn model(&self, seed: u64) -> Model {
-        let model = Model::well(3, self.way, seed);
+        let mut model = Model::well(3, self.way, seed);
+        // A machine that turns out too small has been so from the start.
+        for fault in self.cues.iter().flat_map(|cue| &cue.faults).filter(|fault| fault.kind == Kind::SmallMachine) {
+            model.nodes.get_mut(&fault.node).into_iter().for_each(|node| node.memory_bytes = SMALL_BYTES);
+        }
         match self.on_hypervisor {
             Some(together) => model.on_hypervisor(together),
             None => model,
@@ -137,13 +142,13 @@ fn incident_b() -> Story {
                 a person gives them more (the outage of 2025-04-22)"
             .to_owned(),
         way: Way::KubeVip,
-        on_hypervisor: None,
+        on_hypervisor: Some(1),
         cues: vec![
-            cue(0, true, small, EVERYWHERE, "3 GiB are too little: each API server grows until it is killed"),
+            cue(0, true, small, EVERYWHERE, "a monitoring stack is installed: the API servers grow on machines of 3 GiB"),
             cue(900, false, small, EVERYWHERE, "a person gives the machines 5 GiB"),
         ],
         counted_from: 1,
-        named: &["machine-memory-short", "apiserver-crash-looping"],
+        named: &["machine-memory-short", "apiserver-oom-killed", "apiserver-crash-looping"],
         preventable: true,
     }
 }

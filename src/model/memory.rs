@@ -1,0 +1,89 @@
+//! The memory of a modelled machine, and what its kernel logs when that runs out.
+//!
+//! The sizes of the machine and of the API server, and the API server's `oom_score_adj`, are those of incident B of
+//! 2025-04. The other rows of the table of tasks are made up to fit them.
+
+use std::time::Duration;
+
+use defib_engine::observation::{APISERVER, KernelLog, MemoryUser, OomKill, OomReport, RanOut};
+use defib_engine::time::Tick;
+
+use super::node::Node;
+
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+/// The memory of a machine by default, of one that is too small, and of that one after a person gave it more.
+pub(super) const USUAL_BYTES: u64 = 8 * GIB;
+pub(super) const SMALL_BYTES: u64 = 3 * GIB;
+pub(super) const ENLARGED_BYTES: u64 = 5 * GIB;
+/// The free memory of a small machine before its API server grows.
+const SMALL_FREE: u64 = GIB;
+/// What a larger machine uses.
+const USED_BYTES: u64 = 3 * GIB;
+/// The kernel's log has room for this many kills.
+const KILLS_MAX: usize = 32;
+
+/// The table of tasks at a kill, the largest first: name, MiB, `oom_score_adj`.
+const TASKS: [(&str, u64, i64); 6] = [
+    (APISERVER, 1_536, 827),
+    ("etcd", 410, -998),
+    ("prometheus", 330, 914),
+    ("kube-controller", 190, 914),
+    ("kubelet", 110, -450),
+    ("containerd", 70, -500),
+];
+/// What all tasks use then.
+const TASKS_MIB: u64 = 2_850;
+/// The kernel kills these rows first.
+const FIRST: [usize; 3] = [0, 2, 3];
+
+impl Node {
+    /// The machine gets too small for what runs on it, or a person gives it more memory.
+    pub(super) fn set_small(&mut self, small: bool, now: Tick) {
+        self.ills.small_since = small.then_some(now);
+        self.memory_bytes = if small { SMALL_BYTES } else { self.memory_bytes.max(ENLARGED_BYTES) };
+    }
+
+    pub(super) fn memory_available_bytes(&self, now: Tick) -> u64 {
+        match self.outgrows_at() {
+            _ if self.ills.memory_short => GIB / 10,
+            None => self.memory_bytes.saturating_sub(USED_BYTES).max(SMALL_FREE),
+            Some(at) => {
+                // The free memory falls evenly to zero. Then the kernel kills the largest process.
+                let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX).max(1);
+                let (left, whole) = (millis(at.since(now)), millis(self.outgrows_within()));
+                SMALL_FREE / whole * left.min(whole)
+            }
+        }
+    }
+
+    /// The kernel logs that it kills the API server.
+    pub(super) fn log_oom_kill(&mut self, now: Tick) {
+        if self.oom_kills.len() == KILLS_MAX {
+            self.oom_kills.remove(0);
+        }
+        self.oom_kills.push(now);
+    }
+
+    /// The kills since the machine booted. As from the real probe, the newest one has the kernel's report.
+    pub(super) fn kernel_log(&self, now: Tick) -> KernelLog {
+        let kill = |at: &Tick| OomKill {
+            process: APISERVER.to_owned(),
+            rss_bytes: TASKS[0].1 * MIB,
+            ago: now.since(*at),
+            report: (self.oom_kills.last() == Some(at)).then(report),
+        };
+        KernelLog { oom_kills: self.oom_kills.iter().map(kill).collect(), ..KernelLog::default() }
+    }
+}
+
+fn report() -> OomReport {
+    let users = TASKS.map(|(name, mib, score_adj)| MemoryUser { name: name.to_owned(), bytes: mib * MIB, score_adj });
+    OomReport {
+        ran_out: RanOut::Machine,
+        limit_bytes: Some(SMALL_BYTES),
+        used_bytes: TASKS_MIB * MIB,
+        first: FIRST.map(|row| users[row].clone()).into(),
+        users: users.into(),
+    }
+}
