@@ -4,6 +4,7 @@
 //! Bounded by the configuration: one entry for each target and kind, one memory for each node. Left out: how old an
 //! observation may be (`view`).
 
+mod hosts;
 pub(crate) mod memory;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +35,8 @@ pub struct World {
     pub(crate) stages: BTreeMap<NodeName, String>,
     /// The last known numbers of the virtual machines. A person needs them when the hypervisor does not answer.
     pub(crate) vms: BTreeMap<NodeName, u64>,
+    /// What a person needs to know of their hosts, also when those are calm again or do not answer.
+    pub(crate) hosts: hosts::Hosts,
     /// How the memory of each machine has changed.
     pub(crate) memory: memory::Histories,
     /// What defib has heard of etcd's members.
@@ -109,6 +112,7 @@ impl World {
         }
         self.hearing.fold(&observation);
         self.lapses.fold(&observation);
+        self.hosts.fold(&observation);
         self.memory.fold(&observation);
         self.windows.fold(&observation);
         self.troubles.fold(&observation);

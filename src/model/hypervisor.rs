@@ -285,6 +285,12 @@ impl Model {
             memory_promised_bytes: Some(promised_bytes),
             guests: if host.busy { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
             tasks: on().filter(|(_, guest)| guest.lock.is_some()).map(backup).collect(),
+            others: beneath
+                .hosts
+                .iter()
+                .filter(|(other, it)| **other != name && !it.down)
+                .map(|(other, _)| other.clone())
+                .collect(),
             name,
             ..HypervisorHost::default()
         }

@@ -53,7 +53,7 @@ const VALUES: [(&str, &str); 10] = [
     ("4", "CORES"),
     ("2Gi", "SIZE"),
     ("8e9e05c52164694d", "ID"),
-    ("cp1", "GOOD BAD {node} {}"),
+    ("cp1", "GOOD BAD {node} {} {pool}"),
     ("kubelet", "{service}"),
     ("", "{unchecked}"),
 ];

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::diagnosis::apiserver::oom_killed;
+use crate::diagnosis::host::steps;
 use crate::diagnosis::host::vm_unprioritised::has_priority;
-use crate::diagnosis::host::who::greediest;
-use crate::diagnosis::place::{self, Values};
+use crate::diagnosis::place::Values;
 use crate::diagnosis::{self, memory};
 use crate::finding::FindingKey;
 use crate::observation::{Apiserver, EtcdMetrics, EtcdStatus, HypervisorHost, NodeName, TalosMachine, VirtualMachine};
@@ -30,14 +30,13 @@ pub(crate) fn of_finding(view: &View<'_>, key: &FindingKey) -> (Option<u64>, Opt
 
 fn values(view: &View<'_>, node: &NodeName) -> Values {
     let mut values = memory::values(view, node, oom_killed::longest(view));
-    values.extend(place::values(view.get::<VirtualMachine>(node).map(|vm| (place::OWN_HOST, vm.host.clone()))));
+    values.extend(steps::values(view, node));
     values
 }
 
 /// The number of its virtual machine, and that of the guest that uses most of its host's CPUs.
 fn machines(view: &View<'_>, node: &NodeName) -> (Option<u64>, Option<u64>) {
-    let host = view.get::<HypervisorHost>(node).ok();
-    (view.world.vms.get(node).copied(), host.and_then(|host| greediest(view, host)))
+    (view.world.vms.get(node).copied(), steps::neighbour(view, node).map(|guest| guest.id))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]

@@ -55,8 +55,37 @@ pub(crate) const REQUEST: Named = Named { written: "{request}", unknown: "SIZE" 
 pub(crate) const LIMIT: Named = Named { written: "{limit}", unknown: "SIZE" };
 /// The host of the node's virtual machine.
 pub(crate) const OWN_HOST: Named = Named { written: "{own-host}", unknown: "the Proxmox host" };
+/// The limit for `{neighbour}`: half of the CPUs that it uses.
+pub(crate) const CORES: Named = Named { written: "{cores}", unknown: "CORES" };
+/// A virtual machine on that host that is no node: `{neighbour}`, if there is one.
+pub(crate) const GUEST: Named = Named { written: "{guest}", unknown: "VMID" };
+/// Where such a guest can go: the other host with most free memory, if possible one without a node.
+pub(crate) const HOST: Named = Named { written: "{host}", unknown: "HOST" };
+/// A further sentence without its full stop; empty: defib sees no scrub on that host.
+pub(crate) const PAUSE_SCRUB: Named =
+    Named { written: "{pause-scrub}", unknown: ". Pause a scrub on the host: `zpool scrub -p POOL`" };
+/// One of the virtual machines of nodes that share a host, that host, and a host without a node.
+pub(crate) const VOTER: Named = Named { written: "{voter}", unknown: "VMID" };
+pub(crate) const VOTER_HOST: Named = Named { written: "{voter-host}", unknown: "the shared host" };
+pub(crate) const FREE_HOST: Named = Named { written: "{free-host}", unknown: "HOST" };
+/// The host on which defib runs.
+pub(crate) const DEFIB_HOST: Named = Named { written: "{defib-host}", unknown: "the host" };
 
-const NAMED: &[Named] = &[MEMORY_FIGURES, MIB, REQUEST, LIMIT, OWN_HOST];
+const NAMED: &[Named] = &[
+    MEMORY_FIGURES,
+    MIB,
+    REQUEST,
+    LIMIT,
+    OWN_HOST,
+    CORES,
+    GUEST,
+    HOST,
+    PAUSE_SCRUB,
+    VOTER,
+    VOTER_HOST,
+    FREE_HOST,
+    DEFIB_HOST,
+];
 /// A step with one of these is left out while its text is empty.
 const DECISIVE: &[Named] = &[MIB, REQUEST, LIMIT];
 
@@ -110,10 +139,8 @@ impl Place<'_> {
             ("{ready}", Value::Address(self.ready), "ADDRESS"),
             ("{holder}", Value::Address(self.holder), "HOLDER"),
             ("{vip}", Value::Address(self.vip), "VIP"),
-            ("{host}", Value::Name(None), "HOST"),
             ("{vm}", Value::Number(self.vm), "VMID"),
             ("{neighbour}", Value::Number(self.neighbour), "VMID"),
-            ("{cores}", Value::Number(None), "CORES"),
         ];
         let text = text
             .replace(PRIORITISE, "qm set {vm} --cpuunits 1024")

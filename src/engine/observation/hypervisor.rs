@@ -41,6 +41,10 @@ pub struct HypervisorHost {
     pub obeys: Obeys,
     /// The hosts' own cluster reports that it has no quorum. Then it starts no guest, and changes none.
     pub no_quorum: bool,
+    /// The ZFS pool that is being scrubbed or resilvered, if defib sees one.
+    pub scanned_pool: Option<String>,
+    /// The other hosts that are online, first those with most free memory; at most [`Self::OTHERS_MAX`].
+    pub others: Vec<String>,
 }
 
 /// Whether a hypervisor lets defib change a node's VM.
@@ -116,6 +120,8 @@ impl HypervisorHost {
     pub const GUESTS_MAX: usize = 5;
     /// The largest number of tasks in [`Self::tasks`].
     pub const TASKS_MAX: usize = 8;
+    /// The largest number of hosts in [`Self::others`].
+    pub const OTHERS_MAX: usize = 8;
 
     /// Memory in use, in percent.
     #[must_use]

@@ -119,6 +119,7 @@ fields! {
     HypervisorHost {
         name, cpu_percent, cpus, cpus_promised, memory_total_bytes, memory_used_bytes, memory_promised_bytes,
         swap_used_bytes, memory_shared_bytes, guests, tasks, defib, obeys or Obeys::Yes, no_quorum or false,
+        scanned_pool, others or Vec::new(),
     }
     GuestUse { id, name, cpus_used, pressure_cpu_percent, container or false, can_be_limited or false }
     HostTask { kind, guest }

@@ -201,7 +201,7 @@ pub(super) fn open_steps(about: About<'_>, status: &Status, key: &FindingKey) ->
         vm: figures.and_then(|figures| figures.vm),
         has_priority: figures.is_some_and(|figures| figures.has_priority),
         neighbour: figures.and_then(|figures| figures.neighbour),
-        values: figures.map(|figures| &figures.values),
+        values: figures.or(status.figures.values().next().filter(|_| node.is_none())).map(|figures| &figures.values),
         defib: status.figures.values().find_map(|figures| figures.defib.as_ref()),
         ..about.watched.place(node, &addresses)
     };

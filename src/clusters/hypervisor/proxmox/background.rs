@@ -14,38 +14,38 @@ const SCAN_SERVES: Duration = Duration::from_secs(60);
 /// worker processes.
 const SILENT_FOR: Duration = Duration::from_secs(600);
 
-/// Whether ZFS is reading a whole pool of a host.
-#[derive(Clone, Copy, Debug)]
+/// Which pool of a host ZFS is reading as a whole.
+#[derive(Clone, Debug)]
 pub(super) struct Scan {
     /// No request is sent until then.
     serves_until: Instant,
-    runs: bool,
+    pool: Option<String>,
 }
 
 impl Datacenter {
-    /// The replications and scans on a host.
-    pub(super) async fn background(&self, host: &str, until: Instant) -> Vec<HostTask> {
-        let (replicated, scans) = tokio::join!(self.client.replicated(host, until), self.scans(host, until));
+    /// The replications and scans on a host, and the pool that is scanned.
+    pub(super) async fn background(&self, host: &str, until: Instant) -> (Vec<HostTask>, Option<String>) {
+        let (replicated, pool) = tokio::join!(self.client.replicated(host, until), self.scans(host, until));
         let replication = |guest| HostTask { kind: HostTask::REPLICATION.to_owned(), guest: Some(guest) };
-        let scan = scans.then(|| HostTask { kind: HostTask::SCRUB.to_owned(), guest: None });
-        replicated.unwrap_or_default().into_iter().map(replication).chain(scan).collect()
+        let scan = pool.is_some().then(|| HostTask { kind: HostTask::SCRUB.to_owned(), guest: None });
+        (replicated.unwrap_or_default().into_iter().map(replication).chain(scan).collect(), pool)
     }
 
-    async fn scans(&self, host: &str, until: Instant) -> bool {
+    async fn scans(&self, host: &str, until: Instant) -> Option<String> {
         let known = |scan: Scan| {
             let mut scans = self.scans.lock().unwrap_or_else(PoisonError::into_inner);
             match scans.get(host).filter(|known| Instant::now() < known.serves_until) {
-                Some(known) => Some(known.runs),
+                Some(known) => Some(known.pool.clone()),
                 // This is noted before the request, so that several nodes of one host cause only one request.
                 None => scans.insert(host.to_owned(), scan).and(None),
             }
         };
-        if let Some(runs) = known(Scan { serves_until: Instant::now() + SILENT_FOR, runs: false }) {
-            return runs;
+        if let Some(pool) = known(Scan { serves_until: Instant::now() + SILENT_FOR, pool: None }) {
+            return pool;
         }
-        let Ok(runs) = self.client.scans(host, until).await else { return false };
-        let scan = Scan { serves_until: Instant::now() + SCAN_SERVES, runs };
+        let pool = self.client.scans(host, until).await.ok()?;
+        let scan = Scan { serves_until: Instant::now() + SCAN_SERVES, pool: pool.clone() };
         self.scans.lock().unwrap_or_else(PoisonError::into_inner).insert(host.to_owned(), scan);
-        runs
+        pool
     }
 }

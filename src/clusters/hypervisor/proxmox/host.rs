@@ -44,6 +44,7 @@ const BUSY_WITHIN: Duration = Duration::from_secs(1);
 pub(super) struct HostLook {
     status: HostStatus,
     tasks: Vec<HostTask>,
+    scanned_pool: Option<String>,
     /// The rights of defib's tokens. None if they are unknown.
     rights: Option<Allowed>,
     /// For each guest with a high use: the share of its time, in percent, in which it waited for a processor.
@@ -122,7 +123,7 @@ impl Guest {
             let until = until.min(Instant::now() + BUSY_WITHIN);
             tokio::join!(beneath.pressure(round, name, until), beneath.background(name, until))
         };
-        let (status, tasks, rights, (pressure, background)) =
+        let (status, tasks, rights, (pressure, (background, scanned_pool))) =
             tokio::join!(client.host(name, until), client.tasks(name, None, until), client.rights(until), busy);
         let status = status?;
         let identities = beneath.identities(round, until).await.unwrap_or_default();
@@ -135,6 +136,7 @@ impl Guest {
                 .chain(background)
                 .take(HypervisorHost::TASKS_MAX)
                 .collect(),
+            scanned_pool,
             rights: rights.ok(),
             pressure,
             defib: own::place(round, name, &identities),
@@ -223,6 +225,8 @@ fn facts(round: &Round, name: &str, look: &HostLook, nodes: &BTreeMap<u64, Strin
         defib: look.defib.clone(),
         obeys: Obeys::Yes,
         no_quorum: round.cluster.quorate == Some(false),
+        scanned_pool: look.scanned_pool.clone(),
+        others: round.roomiest().filter(|other| *other != name).take(HypervisorHost::OTHERS_MAX).cloned().collect(),
     }
 }
 

@@ -103,6 +103,14 @@ impl Round {
         self.resources.hosts.iter().find(|host| host.name == name)
     }
 
+    /// The names of the hosts that are online, first those with most free memory.
+    pub(super) fn roomiest(&self) -> impl Iterator<Item = &String> {
+        let mut hosts: Vec<&Host> = self.resources.hosts.iter().filter(|host| host.online).collect();
+        let free = |host: &Host| Some(host.memory_bytes?.saturating_sub(host.memory_used_bytes?));
+        hosts.sort_by_key(|host| std::cmp::Reverse(free(host)));
+        hosts.into_iter().map(|host| &host.name)
+    }
+
     /// The virtual machine with this id. Templates do not count.
     pub(super) fn machine(&self, id: u64) -> Option<&Guest> {
         self.machines().find(|guest| guest.id == id)

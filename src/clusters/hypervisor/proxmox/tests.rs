@@ -243,6 +243,8 @@ async fn a_busy_host_tells_how_long_guests_wait_and_what_else_runs() {
         hosts.for_each(|host| host["cpu"] = cpu.into());
         let pve = pve_with(all, json!([])).await;
         let host = host(&pve, Own::default()).await;
+        assert_eq!(host.scanned_pool.is_some(), looked == 1);
+        assert!(!host.others.contains(&host.name), "{:?}", host.others);
         assert_eq!((looks(&pve), host.guests[0].pressure_cpu_percent, host.tasks), (looked, waits, runs));
     }
 }

@@ -20,8 +20,8 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the node's host uses more than 80 % of its CPU (clears below 75 %), or more than 95 % of its memory (clears below 90 %), for 30 s",
     title: "the hypervisor host of {node} is busy",
     next: &[
-        "Limit the busiest other VM on the host: `qm set {neighbour} --cpulimit {cores}`.",
-        "When the host is calm, move it to another one: `qm migrate {neighbour} {host} --online --with-local-disks`.",
+        "Limit the busiest other VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`.",
+        "When {own-host} is calm, move that VM away. Run this there: `qm migrate {neighbour} {host} --online --with-local-disks`.",
     ],
     without_talos: &[],
     part: Part::HostLoad,

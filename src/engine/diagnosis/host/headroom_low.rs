@@ -19,8 +19,8 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the running VMs on the node's host may use more than 85 % of its memory (clears below 80 %). The host itself, its disk cache and QEMU need the rest",
     title: "the hypervisor host of {node} has little memory to spare",
     next: &[
-        "Move a VM to another host: `qm migrate VMID {host} --online --with-local-disks`.",
-        "Or give a VM less memory: `qm set VMID --memory MIB`, and start it again.",
+        "Move a VM to another host. On {own-host}: `qm migrate {guest} {host} --online --with-local-disks`.",
+        "Or choose a VM that needs less memory than it has. On {own-host}: `qm set VMID --memory MIB`, and start it again.",
     ],
     without_talos: &[],
     part: Part::HostLoad,

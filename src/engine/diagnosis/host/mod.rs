@@ -8,6 +8,7 @@ pub(super) mod headroom_low;
 pub(crate) mod no_quorum;
 pub(super) mod overcommitted;
 pub(super) mod runs_defib;
+pub(crate) mod steps;
 pub(super) mod unreachable;
 pub(super) mod vm_ballooning;
 pub(crate) mod vm_busy;

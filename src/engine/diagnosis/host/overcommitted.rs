@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the running VMs on the node's host may use more memory than it has (clears below 95 %), or have more than 4 virtual CPUs for each hardware thread (clears below 3.5)",
     title: "the hypervisor host of {node} is overcommitted",
     next: &[
-        "When the host is calm, move a VM to another one: `qm migrate VMID {host} --online --with-local-disks`. Or give VMs fewer CPUs or less memory.",
+        "When {own-host} is calm, move a VM away. Run this there: `qm migrate {guest} {host} --online --with-local-disks`. Or give VMs fewer CPUs or less memory.",
     ],
     without_talos: &[],
     part: Part::HostLoad,

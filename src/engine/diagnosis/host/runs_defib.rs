@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     next: &[
         "Run defib on a machine outside this host. A small one is enough.",
         "If you have none, let a `heartbeat` report when defib is gone: add it under `notify` in defib.yaml.",
-        "Give defib more CPU time than other guests get. Run this on the host: `{prioritise-defib}`.",
+        "Give defib more CPU time than other guests get. Run this on {defib-host}: `{prioritise-defib}`.",
     ],
     without_talos: &[],
     part: Part::Host,

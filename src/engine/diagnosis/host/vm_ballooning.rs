@@ -16,8 +16,8 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the host may take memory back from the node's VM when others need it (ballooning). The API server or etcd may then run out of memory",
     title: "the hypervisor may take memory back from {node}",
     next: &[
-        "Turn ballooning off: `qm set {vm} --balloon 0`. It counts from the next start of the VM.",
-        "Restart one node: `qm reboot {vm}`. Go on with the next one only when etcd works on this one again.",
+        "Turn ballooning off, on {own-host}: `qm set {vm} --balloon 0`. It counts from the next start of the VM.",
+        "Restart one node, on {own-host}: `qm reboot {vm}`. Go on with the next one only when etcd works on this one again.",
         "If Terraform or Pulumi manages the VM, turn off ballooning there, too.",
     ],
     without_talos: &[],

@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     name: "vm-busy",
     meaning: "the VM is locked by a backup or migration, or another task of the hypervisor works on it or on its whole host. The node may pause meanwhile, and defib does not touch it",
     title: "the virtual machine of {node} is locked by a backup, a migration or another task",
-    next: &["Wait until the task ends. If none runs any more, remove the lock on the host: `qm unlock {vm}`."],
+    next: &["Wait until the task ends. If none runs any more, remove the lock on {own-host}: `qm unlock {vm}`."],
     without_talos: &[],
     part: Part::Task,
     ill: Ill::Short,

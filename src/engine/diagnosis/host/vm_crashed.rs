@@ -15,7 +15,7 @@ pub(crate) static RULE: Rule = Rule {
     name: "vm-crashed",
     meaning: "the node's virtual machine crashed, and QEMU halted it (`guest-panicked`, `internal-error` or `watchdog`). It does nothing until somebody restarts it",
     title: "the virtual machine of {node} has crashed",
-    next: &["Read the last lines on its console. Then restart it on its host: `qm stop {vm}`, then `qm start {vm}`."],
+    next: &["Read the last lines on its console. Then restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`."],
     without_talos: &[],
     part: Part::Vm,
     ill: Ill::Wrong,

@@ -16,8 +16,8 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the node's VM runs, but its QEMU process does not answer its host for 10 s. Usually the host's storage hangs. The VM may stand still, and no reset reaches it",
     title: "the QEMU process of {node} does not answer its host",
     next: &[
-        "Check the host's storage first: `pvesm status` and `dmesg -T | tail` on the host.",
-        "When the storage works again and the VM does not, restart it: `qm stop {vm}`, then `qm start {vm}`.",
+        "Check the storage first, on {own-host}: `pvesm status` and `dmesg -T | tail`.",
+        "When the storage works again and the VM does not, restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`.",
     ],
     without_talos: &[],
     part: Part::Vm,

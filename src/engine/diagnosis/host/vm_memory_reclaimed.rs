@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the host has taken back at least 5 % of the memory of the node's VM (ballooning; clears below 2 %). The API server or etcd may run out of memory",
     title: "the hypervisor has taken memory back from {node}",
     next: &[
-        "Give it back, and keep it: `qm set {vm} --delete balloon` on the host. The VM gets all its memory at once.",
+        "Give it back, and keep it, on {own-host}: `qm set {vm} --delete balloon`. The VM gets all its memory at once.",
         "If Terraform or Pulumi manages the VM, turn off ballooning there, too.",
     ],
     without_talos: &[],

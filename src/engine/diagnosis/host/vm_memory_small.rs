@@ -17,8 +17,8 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the node's VM has less than 4 GiB of memory. An API server needs more after an outage, when all clients connect again, and the kernel may then kill it",
     title: "the virtual machine of {node} has little memory for a control plane",
     next: &[
-        "Give it 5 GiB: `qm set {vm} --memory 5120`. It counts from the next start of the VM.",
-        "Restart one node: `qm reboot {vm}`. Go on with the next one only when etcd works on this one again.",
+        "Give it 5 GiB, on {own-host}: `qm set {vm} --memory 5120`. It counts from the next start of the VM.",
+        "Restart one node, on {own-host}: `qm reboot {vm}`. Go on with the next one only when etcd works on this one again.",
         "If Terraform or Pulumi manages the VM, change its memory there, too.",
     ],
     without_talos: &[],

@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the virtual machine of {node} works, but its network does not",
     next: &[
         "If a network plugin or a network setting is being rolled out, stop that roll-out.",
-        "Look at the VM's console for its address and its link. Check its bridge, VLAN and firewall: `qm config {vm}`.",
+        "Look at the VM's console for its address and its link. Check its bridge, VLAN and firewall on {own-host}: `qm config {vm}`.",
     ],
     without_talos: &[],
     part: Part::VmNetwork,

@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the virtual machine of {node} is paused",
     next: &[
         "Check the host's storage first: a full or broken disk pauses VMs.",
-        "Then resume the VM on its host: `qm resume {vm}`.",
+        "Then resume the VM on {own-host}: `qm resume {vm}`.",
     ],
     without_talos: &[],
     part: Part::Vm,

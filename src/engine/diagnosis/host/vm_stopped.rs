@@ -14,7 +14,7 @@ pub(crate) static RULE: Rule = Rule {
     name: "vm-stopped",
     meaning: "the hypervisor reports that the node's virtual machine is stopped",
     title: "the virtual machine of {node} is stopped",
-    next: &["If nobody stopped it on purpose, start it on its host: `qm start {vm}`."],
+    next: &["If nobody stopped it on purpose, start it on {own-host}: `qm start {vm}`."],
     without_talos: &[],
     part: Part::Vm,
     ill: Ill::Dead,

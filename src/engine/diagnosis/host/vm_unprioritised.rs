@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "another VM on the host has as large a CPU share (cpuunits) as the node's VM. When the host is busy, the control plane gets no more CPU time than that VM",
     title: "the virtual machine of {node} has no CPU priority on its host",
     next: &[
-        "Give it a larger share: `qm set {vm} --cpuunits 1024`. Set worker VMs to 100: `qm set VMID --cpuunits 100`.",
+        "Give it a larger share, on {own-host}: `qm set {vm} --cpuunits 1024`. Set worker VMs there to 100, such as: `qm set {guest} --cpuunits 100`.",
         "If Terraform or Pulumi manages the VM, change `cpu.units` there, too.",
     ],
     without_talos: &[],

@@ -15,7 +15,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "so many members of etcd run on one host that etcd loses quorum if this host fails",
     title: "etcd loses quorum if one hypervisor host fails",
     next: &[
-        "While all members of etcd work, move one control-plane VM to another host: `qm migrate VMID {host} --online --with-local-disks`.",
+        "While all members of etcd work, move one control-plane VM to another host. On {voter-host}: `qm migrate {voter} {free-host} --online --with-local-disks`.",
     ],
     without_talos: &[],
     part: Part::Host,

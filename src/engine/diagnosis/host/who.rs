@@ -32,8 +32,8 @@ pub(crate) fn uses_cpu(view: &View<'_>, host: &HypervisorHost) -> String {
 }
 
 /// The guest that uses most of the host's CPUs and may be limited.
-pub(crate) fn greediest(view: &View<'_>, host: &HypervisorHost) -> Option<u64> {
-    others(view, host).find(|guest| guest.can_be_limited).map(|guest| guest.id)
+pub(super) fn greediest<'a>(view: &View<'a>, host: &'a HypervisorHost) -> Option<&'a GuestUse> {
+    others(view, host).find(|guest| guest.can_be_limited)
 }
 
 /// The guests that use or need much CPU time and are not nodes of the cluster.

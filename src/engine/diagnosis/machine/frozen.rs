@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the machine accepts TCP connections, but Talos, etcd and the API server do not answer. It is frozen, gets no CPU time, or waits for its disk",
     title: "{node} accepts connections, but no program on it answers",
     next: &[
-        "If its host is busy, limit the busiest other VM there, and wait a minute: `qm set {neighbour} --cpulimit {cores}`.",
+        "If {own-host} is busy, limit the busiest other VM there, and wait a minute: `qm set {neighbour} --cpulimit {cores}`.",
         "If it stays frozen, restart {node} with its reset button, in the hypervisor or on the machine. Do not use `talosctl reset`: it erases the node.",
         "If it freezes again, check its storage.",
     ],

@@ -27,9 +27,9 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the hypervisor gave at least 20 % of the node's CPU time to others over half a minute (steal time; clears below 10 %), or the node's VM waited for a CPU at least half of the time (clears below 25 %). etcd and the API server get slow",
     title: "the hypervisor gives {node} too little CPU time",
     next: &[
-        "Limit the busiest other VM on the host: `qm set {neighbour} --cpulimit {cores}`. If needed, limit the next one.",
-        "If a backup runs, limit it (`bwlimit`), or run it at another hour. Pause a scrub: `zpool scrub -p POOL`.",
-        "Give {node} more CPU time than the workers get: `{prioritise}`.",
+        "Limit the busiest other VM on {own-host}: `qm set {neighbour} --cpulimit {cores}`. If needed, limit the next one.",
+        "If a backup runs, limit it (`bwlimit`), or run it at another hour{pause-scrub}.",
+        "Give {node} more CPU time than the workers get, on {own-host}: `{prioritise}`.",
     ],
     without_talos: &[],
     part: Part::Cpu,

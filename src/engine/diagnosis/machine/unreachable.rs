@@ -12,7 +12,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the ports of Talos (50000), etcd (2379) and the API server (6443) time out. The machine is off or frozen, or a firewall drops the traffic",
     title: "{node} does not answer on any port",
     next: &[
-        "Check the power and console of {node}, on Proxmox with `qm status {vm}`. If it is frozen, power-cycle it.",
+        "Check the power and console of {node}, on {own-host} with `qm status {vm}`. If it is frozen, power-cycle it.",
         "If it runs, check the network and the firewall between defib and {address}: `ping {address}`.",
     ],
     without_talos: &[],

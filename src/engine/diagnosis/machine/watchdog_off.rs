@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "Talos uses no hardware watchdog on this machine. If it freezes, it stays frozen until somebody resets it",
     title: "no watchdog resets {node} if it freezes",
     next: &[
-        "See whether it has a watchdog: `talosctl -n {address} ls /sys/class/watchdog`. On Proxmox, add one with `qm set {vm} --watchdog model=i6300esb,action=reset`, then stop and start the VM.",
+        "See whether it has a watchdog: `talosctl -n {address} ls /sys/class/watchdog`. On {own-host}, add one with `qm set {vm} --watchdog model=i6300esb,action=reset`, then stop and start the VM.",
         "Turn it on: `talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: WatchdogTimerConfig, device: /dev/watchdog0, timeout: 1m}'`.",
     ],
     without_talos: &[],

@@ -192,21 +192,21 @@ impl Proxmox {
         self.get(&path, Some(host), until).await.map(|wire::Replicated(guests)| guests)
     }
 
-    /// Whether ZFS is reading a whole pool of a host, to check or to restore it. At most [`POOLS_MAX`] pools are
+    /// The pool of a host that ZFS is reading as a whole, to check or to restore it. At most [`POOLS_MAX`] pools are
     /// checked.
     ///
     /// # Errors
     /// As [`Proxmox::host`]; a host without ZFS refuses.
-    pub async fn scans(&self, host: &str, until: Instant) -> Result<bool, Trouble> {
+    pub async fn scans(&self, host: &str, until: Instant) -> Result<Option<String>, Trouble> {
         let path = format!("nodes/{}/disks/zfs", escaped(host));
         let wire::Pools(pools) = self.get_once(&path, host, until).await?;
-        for pool in pools.iter().take(POOLS_MAX) {
-            let pool: wire::Pool = self.get_once(&format!("{path}/{}", escaped(pool)), host, until).await?;
+        for name in pools.into_iter().take(POOLS_MAX) {
+            let pool: wire::Pool = self.get_once(&format!("{path}/{}", escaped(&name)), host, until).await?;
             if pool.scans {
-                return Ok(true);
+                return Ok(Some(name));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Asks only one endpoint, once: if ZFS hangs, each such request blocks one of the host's three worker processes
