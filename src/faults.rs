@@ -64,10 +64,17 @@ pub fn of(config: &Config) -> Vec<Fault> {
     faults.extend(config.hypervisors.iter().flat_map(|hypervisor| beneath(config, hypervisor)));
     for cluster in &config.clusters {
         for (what, named, error) in credentials(cluster) {
-            let is_warning = matches!(&error, CredentialError::Tls(TlsError::Expired { .. } | TlsError::NotYet { .. }));
+            let is_warning = is_out_of_time(&error);
             let blinds = (!is_warning).then(|| cluster.name.clone());
             let one = fault(cluster, what, &file_of(&error).unwrap_or(named), &error);
             faults.push(Fault { is_warning, blinds, ..one });
+        }
+        // Silence of Cluster API blocks nothing, so defib goes on as it would without it.
+        if let Some(user) = cluster.cluster_api.as_ref().map(|place| &place.management) {
+            for error in Credential::with_server(user).faults() {
+                let one = fault(cluster, "cluster-api", &user.kubeconfig, &error);
+                faults.push(Fault { is_warning: is_out_of_time(&error), ..one });
+            }
         }
         if let Some(error @ (KubeconfigError::Foreign(file) | KubeconfigError::Write { file, .. })) =
             &kubeconfig::obstacle(cluster)
@@ -82,6 +89,11 @@ pub fn of(config: &Config) -> Vec<Fault> {
         }
     }
     faults
+}
+
+/// The certificate has expired, or is not valid yet.
+fn is_out_of_time(error: &CredentialError) -> bool {
+    matches!(error, CredentialError::Tls(TlsError::Expired { .. } | TlsError::NotYet { .. }))
 }
 
 /// Problems with the files of `metrics-listen`.

@@ -228,6 +228,14 @@ mod tests {
     }
 
     #[test]
+    fn without_a_daemon_the_journal_says_what_changed() {
+        let rows = [row(1, "state", json!({"state": "outage", "changed": "suspect, 2m before: new namespace a"}))];
+        let watched = Watched { name: "prod".to_owned(), ..Watched::default() };
+        let states = recorded(&Past::of(&rows), vec![watched], false, 9);
+        assert_eq!(states[0].headline.changed.as_deref(), Some("suspect, 2m before: new namespace a"));
+    }
+
+    #[test]
     fn no_open_finding_is_not_called_well() {
         let finding =
             |change| json!({"finding": "vip-lost", "scope": "cluster", "change": change, "text": "no answer"});

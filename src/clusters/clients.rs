@@ -11,6 +11,7 @@ use defib_config::{Cluster, Node};
 use defib_engine::observation::{ProbeKind, Target};
 use tokio::sync::mpsc;
 
+use crate::client::cluster_api::Management;
 use crate::client::credential::for_kubernetes;
 use crate::client::disconnect::OnDisconnect;
 use crate::client::etcd::Member;
@@ -48,6 +49,8 @@ pub struct ClusterClients {
     pub talos: Option<Arc<Kept>>,
     /// The hypervisor of its machines; the same for all clusters of one hypervisor.
     pub hypervisor: Option<Arc<dyn Driver>>,
+    /// Its objects in Cluster API.
+    pub cluster_api: Option<Arc<Management>>,
     /// The API server that answers at its VIP.
     pub vip: Option<Arc<Kubernetes>>,
     /// The clients of each node, by the node's name.
@@ -143,6 +146,7 @@ impl ClusterClients {
             etcd,
             talos,
             hypervisor,
+            cluster_api: cluster.cluster_api.as_ref().map(|place| Arc::new(Management::new(place))),
             vip,
             nodes: BTreeMap::new(),
         };

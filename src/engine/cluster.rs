@@ -319,6 +319,8 @@ impl Cluster {
         self.take_wishes(wishes, &mut poll);
         self.write_incidents(&found, &judged, &mut poll);
         self.find_the_way(&mut poll);
+        let fault = self.status.findings.iter().filter(|one| one.class.hurts()).map(|one| one.since).min();
+        self.sight.world.changes.write(&mut poll.batch.records, fault, now);
         let lifts = judged.iter().flat_map(|one| &one.judgement.holds).filter_map(|hold| match hold.lifts {
             Lift::At(tick) => Some(tick),
             _ => None,
@@ -471,6 +473,7 @@ impl Cluster {
             workers: self.view(poll).workers().ok().cloned(),
             unread: self.view(poll).unread(),
             store_answers: self.outbox.journal_answers(),
+            changes: self.sight.world.changes.all(),
         };
         Status { shared: status.root().and_then(|root| self.shared(root, open)), ..status }
     }

@@ -10,6 +10,8 @@ use std::time::Duration;
 use crate::time::{Tick, UnixMs};
 
 mod certificate;
+mod change;
+mod cluster_api;
 mod ending;
 mod figures;
 mod hypervisor;
@@ -23,6 +25,8 @@ mod trouble;
 mod workers;
 
 pub use certificate::{Served, ServerCertificate, renewed_before_end};
+pub use change::{BegunTask, Changed, Sort, Workloads};
+pub use cluster_api::{ClusterApi, Replaced};
 pub use ending::{Cause, Ending};
 pub use figures::{
     CpuTimes, Credential, Disk, EtcdMember, EtcdMembers, EtcdMetrics, Filesystem, Histogram, Logs, SafetyNets,
@@ -107,15 +111,6 @@ pub enum Path {
     Outside,
     /// Nothing was asked: Talos's watches report no change since the answer to the request at `sent`.
     Watch,
-}
-
-/// The marks of Cluster API: somebody, or its own remediation, is at work on the node or the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClusterApi {
-    /// What is paused, the cluster or the node's machine (`spec.paused`, `cluster.x-k8s.io/paused`).
-    pub paused: Option<String>,
-    /// The node's machine is to be remediated (condition `OwnerRemediated` that is false).
-    pub remediated: bool,
 }
 
 /// What one probe saw at one time.
@@ -427,6 +422,8 @@ pub struct KernelLog {
     pub disk_errors: Vec<DiskError>,
     /// What hung, the newest of each sort.
     pub stalls: Vec<Stall>,
+    /// When Talos last got a machine configuration, by the machine's clock; `None`: the log does not say.
+    pub configured: Option<UnixMs>,
 }
 
 /// `Maintenance.Status` of one member.

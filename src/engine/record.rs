@@ -8,7 +8,7 @@ use std::fmt;
 use crate::action::{Action, ActionClass};
 use crate::finding::FindingKey;
 use crate::harm::Harm;
-use crate::observation::{ClusterId, NodeName};
+use crate::observation::{Changed, ClusterId, NodeName};
 use crate::route::Route;
 use crate::time::UnixMs;
 
@@ -121,6 +121,8 @@ pub enum Record {
     },
     /// Something got worse after a step. defib does nothing more in the cluster until an operator acknowledges it.
     Harm(Harm),
+    /// Somebody changed something in the cluster.
+    Changed(Changed),
     /// The route to the API servers changed.
     Route {
         /// The whole new route. defib starts with it after a restart.

@@ -10,7 +10,7 @@ use crate::harm::Harm;
 use crate::hold::{AUTHORITY, Hold, Judgement};
 use crate::incident::Incident;
 use crate::ledger::LimitUse;
-use crate::observation::{DefibPlace, NodeName, Workers};
+use crate::observation::{Changed, DefibPlace, NodeName, Workers};
 use crate::pause::Pause;
 use crate::proof::Proof;
 use crate::reason::UnknownReason;
@@ -68,6 +68,8 @@ pub struct Status {
     pub unread: Option<Unread>,
     /// Whether the journal answers.
     pub store_answers: bool,
+    /// The newest changes in the cluster, and those before the open findings.
+    pub changes: Arc<[Changed]>,
 }
 
 /// A fault that began on most nodes together, and that nothing beneath explains. Its cause is something that they

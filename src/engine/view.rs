@@ -329,11 +329,10 @@ impl<'a> View<'a> {
         vm.ill().or_else(idle)
     }
 
-    /// The last known marks of Cluster API on a node, whatever their age. defib reads them from an API server, and they
-    /// still apply when that server is down.
+    /// The marks of Cluster API on a node that still count, and their age.
     #[must_use]
-    pub fn cluster_api(&self, node: &NodeName) -> Option<&'a ClusterApi> {
-        self.world.marks.get(node)
+    pub fn cluster_api(&self, node: &NodeName) -> Option<(&'a ClusterApi, Duration)> {
+        self.world.marks_of(node, self.now)
     }
 
     /// The share of a node's processor time, in percent, that its hypervisor gave to others over the last half minute.

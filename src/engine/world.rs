@@ -4,23 +4,29 @@
 //! Bounded by the configuration: one entry for each target and kind, one memory for each node. Left out: how old an
 //! observation may be (`view`).
 
+mod changes;
 mod hosts;
 pub(crate) mod memory;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use self::changes::Changes;
 use crate::endings::Endings;
 use crate::etcd_access::EtcdAccess;
 use crate::hearing::Hearing;
 use crate::lapses::Lapses;
 use crate::membership::Membership;
 use crate::observation::{
-    APISERVER, ClusterApi, Container, Facts, NodeName, Observation, ProbeKind, Seen, StoppedBy, Target, VmState,
+    APISERVER, ClusterApi, Container, Facts, NodeName, Observation, ProbeKind, Replaced, Seen, StoppedBy, Target,
+    VmState,
 };
 use crate::pods::Troubles;
 use crate::time::{Now, Tick};
 use crate::window::{CLOCK_JUMP, Windows};
+
+/// The last answer of Cluster API counts for this long, because its objects may lie in the very cluster that is down.
+pub(crate) const MARKS_COUNT_FOR: Duration = Duration::from_secs(3_600);
 
 /// The newest observations of one cluster.
 #[derive(Clone, Debug, Default)]
@@ -29,8 +35,10 @@ pub struct World {
     pub(crate) nodes: BTreeMap<NodeName, BTreeMap<ProbeKind, Observation>>,
     others: BTreeMap<Target, BTreeMap<ProbeKind, Observation>>,
     pub(crate) pods: BTreeMap<NodeName, PodMemory>,
-    /// The last known marks of Cluster API.
-    pub(crate) marks: BTreeMap<NodeName, ClusterApi>,
+    /// The last known marks of Cluster API, and when it gave them.
+    marks: BTreeMap<NodeName, (ClusterApi, Tick)>,
+    /// What somebody changed.
+    pub(crate) changes: Changes,
     /// The last known stage of each machine, in Talos's word. A machine that is off cannot report how it shut down.
     pub(crate) stages: BTreeMap<NodeName, String>,
     /// The last known numbers of the virtual machines. A person needs them when the hypervisor does not answer.
@@ -110,6 +118,7 @@ impl World {
         if let (Target::Node(_, node), Seen::Healthy(facts)) = (&observation.target, &observation.seen) {
             self.remember(node, facts, observation.at);
         }
+        self.changes.fold(&observation, self.own_clock.last.unwrap_or_default(), &self.vms);
         self.hearing.fold(&observation);
         self.lapses.fold(&observation);
         self.hosts.fold(&observation);
@@ -149,6 +158,14 @@ impl World {
         for known in self.nodes.values_mut().chain(self.others.values_mut()) {
             known.retain(|kind, _| !kinds.contains(kind));
         }
+        if kinds.contains(&ProbeKind::ClusterApi) {
+            self.marks.clear();
+        }
+    }
+
+    /// The marks of Cluster API on a node that still count, and their age.
+    pub(crate) fn marks_of(&self, node: &NodeName, now: Tick) -> Option<(&ClusterApi, Duration)> {
+        self.marks.get(node).map(|(marks, at)| (marks, now.since(*at))).filter(|(_, age)| *age < MARKS_COUNT_FOR)
     }
 
     /// Keeps what still counts when the node no longer says it.
@@ -179,7 +196,11 @@ impl World {
                     self.destroyed.remove(node);
                 }
             }
-            Facts::ClusterApi(marks) => drop(self.marks.insert(node.clone(), marks.clone())),
+            Facts::ClusterApi(marks) => {
+                let deleted = marks.unlisted && self.marks.get(node).is_some_and(|(known, _)| known.is_removed());
+                let replaced = if deleted { Some(Replaced::Deleted) } else { marks.replaced };
+                self.marks.insert(node.clone(), (ClusterApi { replaced, ..marks.clone() }, at));
+            }
             Facts::TalosIdentity(who) if !who.is(node) => {
                 self.strangers.insert(node.clone(), (who.host_name.clone(), at));
             }

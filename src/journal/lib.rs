@@ -16,6 +16,7 @@
 
 pub mod alive;
 pub mod body;
+mod changed;
 mod days;
 mod error;
 pub mod heirs;
@@ -41,6 +42,7 @@ mod writer;
 mod tests;
 
 pub use body::Body;
+pub use changed::Changed;
 pub use days::Day;
 pub use error::{JournalError, Loss};
 pub use lock::holder;

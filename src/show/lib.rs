@@ -3,6 +3,7 @@
 //! It reads the engine's status and the journal's rows, never the engine's own state.
 
 pub mod api;
+mod changed;
 pub mod hub;
 pub mod metrics;
 pub mod notify;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use defib_engine::observation::{
     Apiserver, BackOff, ClusterApi, Container, EtcdMember, EtcdMembers, EtcdStatus, Facts, Failure, KernelLog,
-    KubeletLog, Leaders, NodeName, ProbeKind, Served, Service, Stage, TalosServices, Vip,
+    KubeletLog, Leaders, NodeName, ProbeKind, Replaced, Served, Service, Stage, TalosServices, Vip,
 };
 use defib_engine::time::Tick;
 
@@ -150,6 +150,11 @@ impl Node {
             ("address", _) => return self.address.set(clause),
             ("cluster-api", "unmarked") => self.marks = ClusterApi::default(),
             ("cluster-api", "about to replace it") => self.marks.remediated = true,
+            ("cluster-api", "deleting") => self.marks.replaced = Some(Replaced::Deleting),
+            ("cluster-api", "marked for deletion") => self.marks.replaced = Some(Replaced::Marked),
+            ("cluster-api", "updating") => self.marks.replaced = Some(Replaced::Updating),
+            ("cluster-api", "outdated") => self.marks.replaced = Some(Replaced::Outdated),
+            ("cluster-api", "no machine") => self.marks = ClusterApi { unlisted: true, ..ClusterApi::default() },
             ("cluster-api", _) if clause.ends_with(" paused") => {
                 self.marks.paused = clause.strip_suffix(" paused").map(str::to_owned);
             }

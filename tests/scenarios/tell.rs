@@ -19,6 +19,9 @@ use defib_engine::time::Tick;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InFull(BTreeSet<&'static str>);
 
+/// Changes stand only in the scenarios that name them like a finding.
+const CHANGED: &str = "changed";
+
 /// What begins a line of the opening that names some more.
 const MORE: &str = "# In full: ";
 
@@ -31,7 +34,7 @@ impl InFull {
     pub(crate) fn of(file: &str, opening: &str) -> Result<InFull, String> {
         let rules = diagnosis::ALL.iter().map(|rule| rule.name);
         let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check| check.name);
-        let all: Vec<_> = rules.chain(checks).chain([WHEN]).collect();
+        let all: Vec<_> = rules.chain(checks).chain([WHEN, CHANGED]).collect();
         let about = file.split_once('-').map_or("", |(_, about)| about);
         let begins =
             |name: &&str| about.strip_prefix(*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
@@ -119,6 +122,8 @@ fn record(record: &Record, at: Tick, full: &InFull) -> Vec<String> {
             lines
         }
         Record::Harm(harm) => one("harm", harm.to_string()),
+        Record::Changed(change) if full.has(CHANGED) => one("changed", change.text.clone()),
+        Record::Changed(_) => Vec::new(),
         Record::Route { text, .. } => one("route", text.clone()),
         Record::Command { by, order } => one("command", format!("{}, by {by}", ordered(order))),
         Record::Run { run, state, text, .. } => one("run", format!("{run} {state}: {text}")),

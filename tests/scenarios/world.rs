@@ -189,6 +189,7 @@ impl World {
             Target::Node(_, node) if kind.spec().needs == Needs::Hypervisor && !self.cut_off => {
                 self.hypervisors.answer(node)
             }
+            Target::Node(_, node) if kind == ProbeKind::ClusterApi && !self.cut_off => self.answer(node, kind),
             _ if mute => Answer::Fails(Failure::Timeout(Stage::Connect)),
             Target::Vip(_) => self.vip.clone(),
             Target::Canary(_) => self.canaries.clone(),
@@ -246,6 +247,7 @@ impl World {
             (Target::Own(_), _) if kind == ProbeKind::Workers => Facts::Workers(self.workers.facts(self.leases, sent)),
             (Target::Own(_), _) if kind == ProbeKind::Snapshots => Facts::Snapshots(self.snapshots.clone()),
             (Target::Own(_), _) if kind == ProbeKind::SafetyNets => Facts::SafetyNets(self.nets.clone()),
+            (Target::Own(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_facts(),
             (Target::Own(_), _) => Facts::Credentials(self.credentials.clone()),
             (_, Some(node)) => node.facts(kind, self, sent),
             (_, None) => Facts::Canary,

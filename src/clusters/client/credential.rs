@@ -83,6 +83,12 @@ impl Credential {
         Credential { file, context, read: kubeconfig::credential, made: Mutex::default() }
     }
 
+    /// The same, with the kubeconfig's server as its endpoint.
+    #[must_use]
+    pub fn with_server(user: &KubeconfigUser) -> Credential {
+        Credential { read: kubeconfig::with_server, ..Credential::of_kubeconfig(user) }
+    }
+
     /// The configuration for one connection; see [`Files::client_config`].
     ///
     /// # Errors

@@ -9,6 +9,7 @@ mod leaders;
 mod leases;
 mod machines;
 mod object;
+pub mod workloads;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

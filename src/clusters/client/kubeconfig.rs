@@ -1,7 +1,7 @@
 //! The client certificate of a kubeconfig's user, for requests to API servers.
 //!
 //! Other ways to log in are refused by name: defib's clients use neither a token nor a program that fetches one. defib
-//! does not use the server that the file names, because its own configuration has the addresses.
+//! uses the server that the file names only for a management cluster. For all others its configuration has the addresses.
 
 use std::path::Path;
 
@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use defib_base::kubeconfig::{BYTES_MAX, Context, context, flag};
 use defib_base::yaml::{self, Node, Value, Walk};
+use rustls::pki_types::ServerName;
 
 use super::credential::{CredentialError, Given};
 use super::tls::{Files, Part};
@@ -16,17 +17,74 @@ use super::tls::{Files, Part};
 /// Ways to log in that defib does not support.
 const OTHERS: [&str; 5] = ["exec", "auth-provider", "token", "tokenFile", "username"];
 
+/// Ways to a server that defib does not take.
+const DETOURS: [&str; 2] = ["proxy-url", "tls-server-name"];
+
+/// The server of a kubeconfig.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Server {
+    /// A name, or an address without brackets.
+    pub(super) host: String,
+    pub(super) port: u16,
+}
+
+impl Server {
+    /// `https://HOST` or `https://HOST:PORT`; `None`: it is anything else.
+    pub(super) fn of(url: &str) -> Option<Server> {
+        let place = url.strip_prefix("https://")?.trim_end_matches('/');
+        let (host, port) = match place.rsplit_once(':').filter(|_| !place.ends_with(']')) {
+            Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0)?),
+            None => (place, 443),
+        };
+        let host = match host.strip_prefix('[') {
+            Some(address) => address.strip_suffix(']')?,
+            None => Some(host).filter(|host| !host.contains(':'))?,
+        };
+        ServerName::try_from(host).ok().map(|_| Server { host: host.to_owned(), port })
+    }
+}
+
 /// The credential of a context.
 pub(super) fn credential(file: &Path, wanted: Option<&str>) -> Result<Given, CredentialError> {
+    read(file, wanted, |_, _| Some(Vec::new()))
+}
+
+/// The credential of a context, and its server.
+pub(super) fn with_server(file: &Path, wanted: Option<&str>) -> Result<Given, CredentialError> {
+    read(file, wanted, server)
+}
+
+fn server(walk: &Walk<'_>, context: &Context<'_>) -> Option<Vec<String>> {
+    let (name, cluster) = (yaml::quoted(context.cluster.0), context.cluster.1);
+    if let Some((key, node)) = DETOURS.iter().find_map(|key| Some((key, cluster.said(key)?))) {
+        walk.problem(node.place, format!("defib does not support {key}: give the cluster {name} its direct server"));
+        return None;
+    }
+    let node = cluster.said("server");
+    let url = node.and_then(|node| walk.text(node, "server")).filter(|url| Server::of(url).is_some());
+    if url.is_none() {
+        let text = format!("the cluster {name} needs a server of the form https://HOST:PORT, without a path");
+        walk.problem(node.unwrap_or(cluster).place, text);
+    }
+    Some(vec![url?.to_owned()])
+}
+
+fn read(
+    file: &Path,
+    wanted: Option<&str>,
+    endpoints: fn(&Walk<'_>, &Context<'_>) -> Option<Vec<String>>,
+) -> Result<Given, CredentialError> {
     let source = yaml::text(file, BYTES_MAX)?;
     let walk = Walk::new(file, &source);
     let parts = yaml::parse(&walk).and_then(|root| {
         let context = context(&walk, &root, wanted)?;
         let (ca, own) = (authority(&walk, file, &context), own(&walk, file, &context));
+        let endpoints = endpoints(&walk, &context);
         let (certificate, key) = own?;
-        Some([ca?, certificate, key])
+        Some(([ca?, certificate, key], endpoints?))
     });
-    Ok((Files::of(walk.end(parts)?), Vec::new()))
+    let (parts, endpoints) = walk.end(parts)?;
+    Ok((Files::of(parts), endpoints))
 }
 
 /// The CAs that must have signed the API servers' certificates.
@@ -128,6 +186,18 @@ mod tests {
             written(folder.path(), name, text);
         }
         assert_eq!(faults(folder.path(), &files), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_server_is_a_name_or_an_address_with_a_port_and_nothing_else() {
+        let read = |url| Server::of(url).map(|Server { host, port }| format!("{host} {port}"));
+        assert_eq!(read("https://192.0.2.1:6443").as_deref(), Some("192.0.2.1 6443"));
+        assert_eq!(read("https://[2001:db8::1]:6443/").as_deref(), Some("2001:db8::1 6443"));
+        assert_eq!(read("https://[2001:db8::1]").as_deref(), Some("2001:db8::1 443"));
+        assert_eq!(read("https://api.example.org").as_deref(), Some("api.example.org 443"));
+        for url in ["", "http://a", "https://", "https://a:0", "https://a:1/k8s", "https://a/b", "https://u:p@a:1"] {
+            assert_eq!(read(url), None, "{url}");
+        }
     }
 
     #[test]

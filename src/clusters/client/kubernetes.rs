@@ -30,6 +30,7 @@ use hyper::header::{ACCEPT, AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderVa
 use hyper_util::rt::TokioIo;
 use ring::digest::{SHA256, digest};
 use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 
@@ -38,7 +39,7 @@ use super::disconnect::{Line, OnDisconnect};
 use super::failure::{dial, of_io};
 use super::kept::{Access, Kept};
 use super::{CONNECT_WITHIN, Trouble, detail};
-use super::{tls, turn};
+use super::{named, tls, turn};
 
 /// The refusal of a server that knows who asks, and finds no role that allows it.
 pub(crate) const FORBIDDEN: &str = "status 403";
@@ -58,7 +59,7 @@ const BESIDE_MAX: Duration = CONNECT_WITHIN.saturating_add(Duration::from_millis
 pub struct Answer {
     /// The HTTP status.
     pub status: u16,
-    /// The body, at most [`BODY_BYTES_MAX`]; bytes that are not UTF-8 are replaced.
+    /// The body, within the limit of its connection; bytes that are not UTF-8 are replaced.
     pub body: String,
     /// The certificate of the connection that carried the answer.
     pub certificate: Shown,
@@ -126,7 +127,7 @@ impl Kubernetes {
     /// [`Trouble`]: how the server failed, or why its state is unknown. 401 and 403 are [`Why::Unauthorized`].
     pub async fn get(&self, path: &str, until: Instant) -> Result<Answer, Trouble> {
         let access = self.credential.access(until).await?;
-        let held = self.held().take().filter(|held| held.is_open() && held.access.is(&access));
+        let held = self.held().take().filter(|held| held.serves(&access));
         let mut connection = match held {
             Some(held) => held,
             None => open(self.address, access, until, self.on_disconnect.line()).await?,
@@ -214,6 +215,8 @@ pub struct Connection {
     line: Line,
     /// A request was sent and is not answered yet.
     busy: Arc<AtomicBool>,
+    /// The limit of an answer's body.
+    body_bytes_max: usize,
     /// How long TCP took.
     pub connect: Duration,
     /// How long TLS took after that.
@@ -232,8 +235,39 @@ impl Drop for Connection {
 async fn open(address: SocketAddr, access: Access, until: Instant, line: Line) -> Result<Connection, Trouble> {
     let began = Instant::now();
     let stream = dial(address, until).await?;
+    greet(stream, (ServerName::from(address.ip()), address.to_string()), access, (began, until), line).await
+}
+
+/// Opens a connection to the first of a host's addresses that takes one. The certificate must name `host`.
+///
+/// # Errors
+/// As [`Kubernetes::get`].
+pub(super) async fn open_named(
+    host: &str,
+    addresses: &[SocketAddr],
+    access: Access,
+    until: Instant,
+) -> Result<Connection, Trouble> {
+    let began = Instant::now();
+    let name = ServerName::try_from(host.to_owned()).map_err(Trouble::own_side)?;
+    let stream = named::dial_first(addresses, until).await?;
+    let address = stream.peer_addr().map_err(|error| of_io(&error, Stage::Connect))?;
+    let host = match name {
+        ServerName::DnsName(_) => format!("{host}:{}", address.port()),
+        _ => address.to_string(),
+    };
+    greet(stream, (name, host), access, (began, until), OnDisconnect::default().line()).await
+}
+
+/// TLS and HTTP over a stream whose dial `began` then. `host` is for the header `Host`.
+async fn greet(
+    stream: TcpStream,
+    (name, host): (ServerName<'static>, String),
+    access: Access,
+    (began, until): (Instant, Instant),
+    line: Line,
+) -> Result<Connection, Trouble> {
     let connected = Instant::now();
-    let name = ServerName::from(address.ip());
     let shake = TlsConnector::from(Arc::clone(&access.tls)).connect(name, stream);
     let mut begun = connected;
     let stream = turn::taken(until, shake, || begun = Instant::now()).await?;
@@ -245,7 +279,7 @@ async fn open(address: SocketAddr, access: Access, until: Instant, line: Line) -
         .await
         .map_err(|error| of_hyper(&error))?;
     let busy = Arc::new(AtomicBool::new(false));
-    let (end, asked) = (line.clone(), Arc::clone(&busy));
+    let (end, asked, address) = (line.clone(), Arc::clone(&busy), host.clone());
     let driver = tokio::spawn(async move {
         if let Err(error) = connection.await {
             tracing::trace!(%address, %error, "a held connection ended");
@@ -256,12 +290,13 @@ async fn open(address: SocketAddr, access: Access, until: Instant, line: Line) -
         }
     });
     Ok(Connection {
-        host: HeaderValue::from_maybe_shared(Bytes::from(address.to_string())).map_err(Trouble::own_side)?,
+        host: HeaderValue::from_maybe_shared(Bytes::from(host)).map_err(Trouble::own_side)?,
         access,
         sender,
         driver: driver.abort_handle(),
         line,
         busy,
+        body_bytes_max: BODY_BYTES_MAX,
         connect: connected.saturating_duration_since(began),
         handshake: agreed.saturating_duration_since(begun),
         certificate: certificate.unwrap_or_default(),
@@ -273,20 +308,30 @@ impl Connection {
         !self.sender.is_closed()
     }
 
+    /// Whether it is open, and was opened with this credential.
+    pub(super) fn serves(&self, access: &Access) -> bool {
+        self.is_open() && self.access.is(access)
+    }
+
+    /// With another limit for the body of an answer.
+    pub(super) fn reading(mut self, body_bytes_max: usize) -> Connection {
+        self.body_bytes_max = body_bytes_max;
+        self
+    }
+
     /// Asks for `path`, which begins with `/`, and reads the whole answer.
     ///
     /// # Errors
     /// As [`Kubernetes::get`], except that any status is an answer.
     pub async fn get(&mut self, path: &str, until: Instant) -> Result<Answer, Trouble> {
-        self.get_as(path, "*/*", BODY_BYTES_MAX, until).await
+        self.get_as(path, "*/*", until).await
     }
 
-    /// The same in this format, and with this limit of the body.
+    /// The same in this format.
     pub(super) async fn get_as(
         &mut self,
         path: &str,
         accept: &'static str,
-        bytes_max: usize,
         until: Instant,
     ) -> Result<Answer, Trouble> {
         let mut request = hyper::Request::get(path)
@@ -304,7 +349,7 @@ impl Connection {
             if response.headers().get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
                 self.line.let_go();
             }
-            let body = Limited::new(response.into_body(), bytes_max).collect().await;
+            let body = Limited::new(response.into_body(), self.body_bytes_max).collect().await;
             let body = body.map_err(|error| of_body(error.as_ref()))?.to_bytes();
             self.busy.store(false, Ordering::Relaxed);
             if self.sender.is_closed() {

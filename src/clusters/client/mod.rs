@@ -6,6 +6,7 @@
 
 pub mod certificate;
 pub mod channel;
+pub mod cluster_api;
 pub mod credential;
 pub mod disconnect;
 pub mod etcd;

@@ -66,7 +66,7 @@ impl Kubernetes {
     /// # Errors
     /// [`Trouble`]; `Unauthorized` if defib lacks the role.
     pub async fn nodes(&self, until: Instant) -> Result<Vec<Listed>, Trouble> {
-        let answer = self.open(until).await?.get_as(PATH, TABLE, BYTES_MAX, until).await?.authorized()?;
+        let answer = self.open(until).await?.reading(BYTES_MAX).get_as(PATH, TABLE, until).await?.authorized()?;
         if answer.status != 200 {
             return Err(answer.into_failure().into());
         }

@@ -5,6 +5,7 @@
 //! probe ends by its deadline, in an [`Observation`]. It never panics and never delays another probe. Not here: what an
 //! observation means (the engine).
 
+pub mod applied;
 pub mod disk_errors;
 pub mod dmesg;
 pub mod image_pull;
@@ -47,7 +48,9 @@ use self::patience::{Deadlines, Patience};
 use self::starting::Starting;
 use self::watched::Watched;
 use self::workers::Workers;
+use crate::client::cluster_api::Management;
 use crate::client::etcd::Member;
+use crate::client::etcd::workloads::Inventory;
 use crate::client::exposition::Exposition;
 use crate::client::kubernetes::Kubernetes;
 use crate::client::talos::Talos;
@@ -104,6 +107,9 @@ enum Client {
     Certificates(Servers),
     Hypervisor(Arc<dyn Machine>),
     Workers(Arc<Workers>),
+    /// About the node with this name and address.
+    ClusterApi(Arc<Management>, String, IpAddr),
+    Workloads(Box<Inventory>),
     /// For a server without a credential: whether it takes connections.
     Port(SocketAddr),
 }
@@ -247,6 +253,10 @@ fn client(cluster: &ClusterClients, target: &Target, spec: &ProbeSpec) -> Option
     let etcd = || Some(Client::Etcd(Arc::clone(node?.member.as_ref()?)));
     match spec.needs {
         Needs::Talos => talos(),
+        Needs::Etcd if spec.kind == ProbeKind::EtcdWorkloads => {
+            let members = cluster.nodes.values().map(|node| node.member.clone()).collect::<Option<_>>()?;
+            Some(Client::Workloads(Box::new(Inventory::new(members))))
+        }
         Needs::Etcd => etcd(),
         Needs::EtcdOrTalos => etcd().or_else(talos),
         Needs::KubernetesOrEtcd => Some(Client::Workers(Arc::new(Workers::new(cluster)))),
@@ -274,7 +284,10 @@ fn client(cluster: &ClusterClients, target: &Target, spec: &ProbeSpec) -> Option
             }))
         }
         Needs::Hypervisor => cluster.nodes.get(target.node()?)?.vm.clone().map(Client::Hypervisor),
-        Needs::Logs | Needs::ClusterApi => None,
+        Needs::ClusterApi => {
+            Some(Client::ClusterApi(cluster.cluster_api.clone()?, target.node()?.clone(), address(config, target)?))
+        }
+        Needs::Logs => None,
     }
 }
 
@@ -336,6 +349,13 @@ impl Client {
             Client::Certificates(servers) => poll::certificates::poll(servers, kind, deadline).await,
             Client::Hypervisor(machine) => hypervisor::poll(machine.as_ref(), kind, closely, deadline).await,
             Client::Workers(workers) => workers.poll(deadline).await,
+            Client::ClusterApi(client, node, address) => {
+                let marks = client.marks((node, *address), closely, deadline).await;
+                marks.map(Facts::ClusterApi).map_or_else(Seen::from, Seen::Healthy)
+            }
+            Client::Workloads(client) => {
+                client.new_workloads(deadline).await.map(Facts::EtcdWorkloads).map_or_else(Seen::from, Seen::Healthy)
+            }
             Client::Port(address) => poll::port::poll(address, kind, deadline).await,
         }
     }

@@ -73,6 +73,7 @@ fn wishes_for_all_that_the_configuration_allows() {
         "own Own credentials",
         "own Own safety-nets",
         "own Direct workers",
+        "own Direct etcd.workloads",
         "canary 127.0.0.1:9 Outside canary",
     ];
     assert_eq!(names(&observer), all);

@@ -23,7 +23,7 @@ use defib_engine::time::Tick;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::{disk_errors, dmesg, stalls};
+use super::{applied, disk_errors, dmesg, stalls};
 use crate::client::disconnect::Line;
 use crate::client::talos::Talos;
 use crate::client::talos::watch::{Heard, Source};
@@ -219,6 +219,7 @@ fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
 fn matters(source: Source, heard: Heard<'_>) -> bool {
     match (source, heard) {
         (_, Heard::Change) => true,
+        (Source::KernelLog, Heard::Line(line)) if applied::at(line).is_some() => true,
         (Source::KernelLog, Heard::Line(line)) => dmesg::reads(line) || disk_errors::reads(line) || stalls::reads(line),
         (_, Heard::Line(line)) => OF_CONTAINERS.iter().any(|words| line.contains(words)),
     }

@@ -16,13 +16,14 @@ use std::time::Duration;
 
 use super::{Case, Check, Hold, Lift, vm_undisturbed};
 use crate::action::ActionClass;
-use crate::observation::{ClusterApi, NodeName, ProbeKind, Service, TalosServices, Target};
+use crate::observation::{NodeName, ProbeKind, Replaced, Service, TalosServices, Target};
 use crate::reason::{Reason, reason};
 use crate::view::Look;
+use crate::world::MARKS_COUNT_FOR;
 
 pub(crate) static CHECK: Check = Check {
     name: "undisturbed",
-    meaning: "nobody else works on the node: no service is starting or stopping, its stage in Talos is `running`, and its VM is not locked, stopped on purpose or paused by a disk error. Before a node is taken down, the same is true of all nodes, none booted within 5 minutes, and etcd's member list has not changed for 10 minutes",
+    meaning: "nobody else works on the node: no service is starting or stopping, its stage in Talos is `running`, Cluster API has not paused it and will not replace it, and its VM is not locked, stopped on purpose or paused by a disk error. Before a node is taken down, the same is true of all nodes, none booted within 5 minutes, and etcd's member list has not changed for 10 minutes",
     takes_duration: false,
     needs,
     judge,
@@ -46,11 +47,14 @@ const MEMBERS_WITHIN: Duration = Duration::from_secs(10 * 60);
 
 fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
     let own = (case.target(), ProbeKind::TalosServices);
+    // A repair does not wait for a management cluster that already does not answer.
+    let marks = |node: &NodeName| answers(case, node).then(|| (case.view.node(node), ProbeKind::ClusterApi));
     match case.playbook.class() {
         ActionClass::Harmless => Vec::new(),
         _ if case.playbook.only_prioritises() => vec![(case.target(), ProbeKind::HypervisorVm)],
         ActionClass::Service => {
-            vec![own, (case.target(), ProbeKind::HypervisorVm), (case.target(), ProbeKind::TalosStage)]
+            let own = [own, (case.target(), ProbeKind::HypervisorVm), (case.target(), ProbeKind::TalosStage)];
+            own.into_iter().chain(marks(case.patient)).collect()
         }
         ActionClass::Data | ActionClass::Disruptive | ActionClass::Erasing => {
             let kinds = [
@@ -60,7 +64,8 @@ fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
                 ProbeKind::HypervisorVm,
                 ProbeKind::TalosStage,
             ];
-            case.view.nodes().iter().flat_map(|node| kinds.map(|kind| (case.view.node(node), kind))).collect()
+            let of = |node| kinds.map(|kind| (case.view.node(node), kind)).into_iter().chain(marks(node));
+            case.view.nodes().iter().flat_map(of).collect()
         }
     }
 }
@@ -75,6 +80,8 @@ fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
         vm_undisturbed::is_quiet(case, patient)?;
         return Ok(reason!("nobody works on the VM of {patient}", patient));
     }
+    // A machine that Cluster API has deleted reports nothing, so its marks come first.
+    cluster_api_leaves_it(case, patient)?;
     let look = view.look_node(patient, ProbeKind::TalosServices);
     let own = [ProbeKind::TalosServices, ProbeKind::TalosStage].into_iter();
     let own = own.filter(|kind| !view.settings.sources.contains(kind));
@@ -145,8 +152,7 @@ fn on_its_way(node: &NodeName, service: &Service) -> Reason {
 }
 
 /// Neither Talos's stage nor a mark of Cluster API shows that somebody works on a node. An unknown stage blocks on the
-/// playbook's own node, unless its machine stands still. Unknown marks do not block, because only an API server can
-/// report them.
+/// playbook's own node, unless its machine stands still.
 fn nobody_has_marked_it(case: &Case<'_>, node: &NodeName, still: bool) -> Result<(), Hold> {
     let kind = ProbeKind::TalosStage;
     match case.view.stage(node) {
@@ -164,14 +170,48 @@ fn nobody_has_marked_it(case: &Case<'_>, node: &NodeName, still: bool) -> Result
         }
         _ => {}
     }
-    match case.view.cluster_api(node) {
-        Some(ClusterApi { paused: Some(what), .. }) => CHECK.hold(
+    cluster_api_leaves_it(case, node)
+}
+
+/// The last marks that still count block. Silence alone does not: the management cluster may be the one that is down.
+fn cluster_api_leaves_it(case: &Case<'_>, node: &NodeName) -> Result<(), Hold> {
+    let Some((marks, age)) = case.view.cluster_api(node) else { return Ok(()) };
+    let (mark, lifts) = match (&marks.paused, marks.replaced) {
+        (Some(what), _) => (
             reason!("Cluster API: {what} of {node} is paused. Resume it there to allow repairs", what, node),
             Lift::Person,
         ),
-        Some(ClusterApi { remediated: true, .. }) => {
-            CHECK.hold(reason!("Cluster API is about to replace the machine of {node}", node), Lift::Patient)
+        (_, Some(Replaced::Deleted)) => (reason!("Cluster API has deleted the machine of {node}", node), Lift::Person),
+        (_, Some(Replaced::Deleting)) => {
+            (reason!("Cluster API is deleting the machine of {node}", node), Lift::Patient)
         }
-        _ => Ok(()),
+        _ if marks.remediated => {
+            (reason!("Cluster API is about to replace the machine of {node}", node), Lift::Patient)
+        }
+        (_, Some(Replaced::Marked)) => {
+            (reason!("Cluster API: the machine of {node} is marked for deletion", node), Lift::Patient)
+        }
+        (_, Some(Replaced::Updating)) => {
+            (reason!("Cluster API is updating the machine of {node}", node), Lift::Patient)
+        }
+        (_, Some(Replaced::Outdated)) => (
+            reason!("Cluster API: the machine of {node} is outdated, and a roll-out will replace it", node),
+            Lift::Patient,
+        ),
+        (None, None) => return Ok(()),
+    };
+    if answers(case, node) {
+        return CHECK.hold(mark, lifts);
     }
+    let reason = reason!(
+        "{mark}. That was its last answer, which counts for {hour}: it does not answer now",
+        mark,
+        hour = MARKS_COUNT_FOR
+    );
+    CHECK.hold(reason, Lift::At(case.now.mono + MARKS_COUNT_FOR.saturating_sub(age)))
+}
+
+/// Cluster API answered the last question about this node.
+fn answers(case: &Case<'_>, node: &NodeName) -> bool {
+    case.view.look_node(node, ProbeKind::ClusterApi).facts().is_some()
 }

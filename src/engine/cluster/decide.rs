@@ -262,7 +262,8 @@ impl Cluster {
                 let other = self.sight.world.latest(target, *kind);
                 other.is_some_and(|other| other.sent >= known.at && matches!(other.seen, Seen::Healthy(_)))
             };
-            let mut others = ProbeKind::ALL.iter().filter(|kind| kind.spec().path != Path::Hypervisor);
+            let of_node = |kind: &&ProbeKind| kind.spec().path != Path::Hypervisor && **kind != ProbeKind::ClusterApi;
+            let mut others = ProbeKind::ALL.iter().filter(of_node);
             // Once for each answer: a probe that is under way is not sent again at every poll.
             let due = now.since(known.sent) >= ASKED_AGAIN && self.sight.hurried.get(wish) != Some(&known.at);
             (silent && due && others.any(lives)).then(|| (wish.clone(), known.at))

@@ -33,7 +33,7 @@ pub(super) fn findings(settings: &ClusterSettings) -> Vec<(FindingKey, &'static 
     let asked = |kind: &ProbeKind| settings.sources.contains(kind);
     let hypervisor = ProbeKind::needing(Needs::Hypervisor).any(|kind| asked(&kind));
     let optional = |kind: &ProbeKind| {
-        matches!(kind.spec().needs, Needs::Snapshots | Needs::Logs | Needs::Program)
+        matches!(kind.spec().needs, Needs::Snapshots | Needs::Logs | Needs::Program | Needs::ClusterApi)
             || matches!(kind, ProbeKind::EtcdNodeLeases | ProbeKind::Workers)
     };
     let missing = |kind: &ProbeKind| optional(kind) && !asked(kind);

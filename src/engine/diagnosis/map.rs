@@ -251,6 +251,12 @@ pub static EXCEPTIONS: &[Exception] = &[
         why: "No API server should need another node. This finding shows that they do.",
     },
     Exception {
+        causes: &[&machine::leaving::RULE],
+        effects: &[&etcd::member_removed::RULE, &host::vm_stopped::RULE, &host::vm_destroyed::RULE],
+        link: Some(Link::Always),
+        why: "Cluster API removes the member of a Machine that it deletes, and then stops and destroys its VM.",
+    },
+    Exception {
         causes: &[&machine::unconfigured::RULE],
         effects: &[&observer::trust_mismatch::RULE],
         link: Some(Link::Always),

@@ -45,6 +45,8 @@ pub struct HypervisorHost {
     pub scanned_pool: Option<String>,
     /// The other hosts that are online, first those with most free memory; at most [`Self::OTHERS_MAX`].
     pub others: Vec<String>,
+    /// The tasks that it began last, the newest first, at most [`Self::TASKS_MAX`].
+    pub begun: Vec<super::BegunTask>,
 }
 
 /// Whether a hypervisor lets defib change a node's VM.

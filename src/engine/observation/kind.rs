@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{
     Apiserver, ClusterApi, ClusterId, Container, Credential, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost,
     Identity, KernelLog, KubeletLog, Leaders, Logs, NodeLeases, NodeName, Path, SafetyNets, ServerCertificate,
-    Snapshots, TalosMachine, TalosServices, Target, Vip, VirtualMachine, Workers,
+    Snapshots, TalosMachine, TalosServices, Target, Vip, VirtualMachine, Workers, Workloads,
 };
 
 /// One kind of probe.
@@ -47,7 +47,7 @@ pub enum SpeaksFor {
     NodesOfHost,
     /// The cluster's VIP.
     Vip,
-    /// The cluster as a whole. It always has an answer: from defib's own disk, or from what defib remembers.
+    /// The cluster as a whole. It is read from defib's own disk, or through any one node.
     Cluster,
     /// No cluster: it shows whether defib's own network works.
     Observer,
@@ -80,7 +80,7 @@ pub enum Needs {
     Logs,
     /// A hypervisor.
     Hypervisor,
-    /// The cluster in which Cluster API runs. It cannot be configured yet.
+    /// The cluster in which Cluster API runs.
     ClusterApi,
 }
 
@@ -88,7 +88,7 @@ impl Needs {
     /// Whether a configuration can provide it.
     #[must_use]
     pub fn can_be_configured(self) -> bool {
-        !matches!(self, Needs::Logs | Needs::ClusterApi)
+        !matches!(self, Needs::Logs)
     }
 }
 
@@ -230,7 +230,7 @@ probes! {
         name: "talos.stage", speaks_for: SpeaksFor::Node, path: Path::Talos, needs: Needs::Talos,
         every: ms(5_000), deadline: ms(3_000), facts: || Facts::TalosStage(String::new()),
     }
-    /// What Cluster API has marked on the node's machine or its cluster.
+    /// What Cluster API has marked on the node's Machine or its Cluster. One list serves all nodes.
     ClusterApi {
         noun: "Cluster API",
         name: "cluster-api", speaks_for: SpeaksFor::Node, path: Path::Direct, needs: Needs::ClusterApi,
@@ -277,6 +277,12 @@ probes! {
         noun: "the workers",
         name: "workers", speaks_for: SpeaksFor::Cluster, path: Path::Direct, needs: Needs::KubernetesOrEtcd,
         every: ms(10_000), deadline: ms(4_000), facts: || Facts::Workers(Default::default()),
+    }
+    /// New workloads, namespaces and Helm releases, by their keys in etcd. One member is asked, and no value is read.
+    EtcdWorkloads {
+        noun: "new workloads",
+        name: "etcd.workloads", speaks_for: SpeaksFor::Cluster, path: Path::Direct, needs: Needs::Etcd,
+        every: ms(60_000), deadline: ms(3_000), facts: || Facts::EtcdWorkloads(Default::default()),
     }
 }
 
@@ -338,6 +344,8 @@ pub enum Facts {
     SafetyNets(SafetyNets),
     /// Of [`ProbeKind::Workers`].
     Workers(Workers),
+    /// Of [`ProbeKind::EtcdWorkloads`].
+    EtcdWorkloads(Workloads),
 }
 
 /// The facts of one kind of probe, found by their type. So no rule can mix up the facts of two kinds.
@@ -399,7 +407,7 @@ impl ProbeKind {
     pub fn common() -> impl Iterator<Item = ProbeKind> {
         let common = |spec: &&ProbeSpec| {
             spec.needs.can_be_configured()
-                && !matches!(spec.needs, Needs::Snapshots | Needs::Hypervisor | Needs::Program)
+                && !matches!(spec.needs, Needs::Snapshots | Needs::Hypervisor | Needs::Program | Needs::ClusterApi)
         };
         PROBES.iter().filter(common).map(|spec| spec.kind)
     }
@@ -444,7 +452,8 @@ impl ProbeKind {
             Needs::Credential => Some("`kubernetes`, `etcd` or `talos`"),
             Needs::Snapshots => Some("`snapshots`"),
             Needs::Hypervisor => Some("`hypervisor`"),
-            Needs::Nothing | Needs::Program | Needs::Logs | Needs::ClusterApi => None,
+            Needs::ClusterApi => Some("`cluster-api`"),
+            Needs::Nothing | Needs::Program | Needs::Logs => None,
         }
     }
 

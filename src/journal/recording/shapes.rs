@@ -22,7 +22,7 @@ use defib_engine::observation::{
     Stall, Stalled, StoppedBy, TalosMachine, TalosServices, Target, TlsFault, Vip, VirtualMachine, VmState, Why,
     Worker, WorkerMachine, WorkerVm, Workers,
 };
-use defib_engine::observation::{MemoryUser, OomReport, RanOut};
+use defib_engine::observation::{BegunTask, MemoryUser, OomReport, RanOut, Replaced, Workloads};
 use defib_engine::pause::{Pause, PauseKind};
 use defib_engine::record::{Left, Outcome, StepId};
 use defib_engine::route::Route;
@@ -51,6 +51,7 @@ variants! {
         Credentials(facts), Snapshots(facts), Logs(facts), Canary, HypervisorHost(facts), HypervisorVm(facts),
         TalosStage(facts), ClusterApi(facts), TalosIdentity(facts), ApiserverVersion(facts),
         EtcdNodeLeases(facts), Certificates(facts), EtcdLeaders(facts), SafetyNets(facts), Workers(facts),
+        EtcdWorkloads(facts),
     }
     VmState {
         Running, Stopped, Paused, Prelaunch, IoError, Suspended, ShutDown, Crashed(word), Busy(word), Unlisted,
@@ -58,6 +59,7 @@ variants! {
     }
     Obeys { Yes, NoToken, Refuses(said), OnlyPower }
     DefibPlace { Host, Vm { id, name }, Container { id, name } }
+    Replaced { Deleted, Deleting, Marked, Updating, Outdated }
     Served { Apiserver, Etcd, EtcdPeers, Talos }
     Cause { Etcd, Certificate, Encryption, File, Setting, Port, Other, Unsaid, Killed }
     RanOut { Machine, Cgroup, Pod }
@@ -86,7 +88,7 @@ fields! {
     Container { name, pod, pod_uid, id, running }
     KubeletLog { back_off, trouble, ended }
     Ending { cause, said, ago }
-    KernelLog { oom_kills, disk_errors, stalls }
+    KernelLog { oom_kills, disk_errors, stalls, configured }
     Stall { what, line, ago }
     PodTrouble { what, said, ago }
     OomKill { process, rss_bytes, ago, report }
@@ -119,7 +121,7 @@ fields! {
     HypervisorHost {
         name, cpu_percent, cpus, cpus_promised, memory_total_bytes, memory_used_bytes, memory_promised_bytes,
         swap_used_bytes, memory_shared_bytes, guests, tasks, defib, obeys or Obeys::Yes, no_quorum or false,
-        scanned_pool, others or Vec::new(),
+        scanned_pool, others or Vec::new(), begun or Vec::new(),
     }
     GuestUse { id, name, cpus_used, pressure_cpu_percent, container or false, can_be_limited or false }
     HostTask { kind, guest }
@@ -133,7 +135,9 @@ fields! {
     Filesystem { mounted_on, size_bytes, available_bytes }
     Apiserver { ready, live, failing, took, certificate_sha256, certificate_not_after }
     Vip { ready, certificate_sha256, certificate_not_after, connect, handshake, response }
-    ClusterApi { paused, remediated }
+    ClusterApi { paused, remediated, replaced, unlisted or false }
+    BegunTask { kind, guest, user, at }
+    Workloads { named, more, within }
     Identity { host_name, certificate_name, member_id, holds_vip, uuid }
     Credential {
         what, not_after, problem, groups, names_vip, port, certificate_file, authority_file, authority_not_after,

@@ -96,7 +96,7 @@ fn hypervisor() -> Vec<Event> {
     ];
     let vms = states.map(|one| seen(ProbeKind::HypervisorVm, Facts::HypervisorVm(Box::new(vm(one)))));
     let stage = seen(ProbeKind::TalosStage, Facts::TalosStage("upgrading".to_owned()));
-    let marks = ClusterApi { paused: Some("the cluster".to_owned()), remediated: true };
+    let marks = ClusterApi { paused: Some("the cluster".to_owned()), remediated: true, ..ClusterApi::default() };
     let marks = seen(ProbeKind::ClusterApi, Facts::ClusterApi(marks));
     let host = seen(ProbeKind::HypervisorHost, Facts::HypervisorHost(Box::new(host)));
     vms.into_iter().chain([host, stage, marks]).collect()

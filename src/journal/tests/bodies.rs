@@ -157,6 +157,11 @@ fn each() -> Vec<BoxedStrategy<Body>> {
             .boxed(),
         heirs().prop_map(Body::Heirs).boxed(),
         state().prop_map(|state| Body::State(Box::new(state))).boxed(),
+        any::<(String, Option<String>, i64, i64, String)>()
+            .prop_map(|(sort, node, earliest_ms, latest_ms, text)| {
+                Body::Changed(Changed { sort, node, earliest_ms, latest_ms, text })
+            })
+            .boxed(),
         any::<(String, i64)>().prop_map(|(text, at)| raw("notified", json!({"text": text, "at": [at]}))).boxed(),
     ]
 }
@@ -184,7 +189,8 @@ fn place(body: &Body) -> usize {
         Body::Reload(_) => 17,
         Body::Heirs(_) => 18,
         Body::State(_) => 19,
-        Body::Other { .. } => 20,
+        Body::Changed(_) => 20,
+        Body::Other { .. } => 21,
     }
 }
 

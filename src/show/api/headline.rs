@@ -90,7 +90,7 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
         since_ms: since(state, status),
         cause: cause(status),
         sure: None,
-        changed: None,
+        changed: crate::changed::line(status, root, since(state, status)),
         doing: about.typed(&doing(about, status)),
         next: next(about, (state, status), root, &also).iter().map(|step| about.typed(step)).collect(),
         also: also.iter().map(|alike| title(alike)).collect(),

@@ -79,6 +79,7 @@ impl Cluster {
             headline.state = Level::named(&shown.state).unwrap_or(Level::Unknown);
             (headline.sentence, headline.since_ms, headline.cause) = (shown.sentence, shown.since_ms, shown.cause);
             (headline.also, headline.next, state.root) = (shown.also, shown.next, shown.root.as_ref().map(Named::from));
+            headline.changed = shown.changed;
             state.pauses.extend(shown.pauses.into_iter().filter(|one| one.until_ms.is_none_or(|until| until > at_ms)));
         } else if headline.state == Level::Well {
             (headline.state, headline.sentence) = (Level::Unknown, NOTHING_OPEN.to_owned());

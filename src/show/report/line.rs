@@ -52,6 +52,7 @@ pub fn of(body: &Body) -> Option<Line> {
             ("harm", format!("after {run} ({playbook} on {node}): {text}; {next}"))
         }
         Body::Command(one) => ("command", command(one)),
+        Body::Changed(one) => ("changed", one.text.clone()),
         Body::Route(one) => ("route", one.text.clone()),
         Body::Notice(one) => ("notice", one.title.clone()),
         Body::Other { kind, body } => {

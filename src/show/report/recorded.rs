@@ -120,6 +120,7 @@ fn same(one: &Status, other: &Status) -> bool {
     whole(one) == whole(other)
         && blocks(one).eq(blocks(other))
         && one.pauses == other.pauses
+        && one.changes == other.changes
         && findings(one).eq(findings(other))
         && unknown(one).eq(unknown(other))
         && one.store_answers == other.store_answers
@@ -150,6 +151,7 @@ fn row(about: About<'_>, status: &Status) -> body::State {
         sentence: state.headline.sentence,
         since_ms: state.headline.since_ms,
         cause: state.headline.cause,
+        changed: state.headline.changed,
         also: state.headline.also,
         next: state.headline.next,
         vip_holder: state.vip_holder,

@@ -11,7 +11,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use defib_base::awake::Instant;
-use defib_engine::observation::{DefibPlace, Failure, GuestUse, HostTask, HypervisorHost, Obeys, Why};
+use defib_engine::observation::{BegunTask, DefibPlace, Failure, GuestUse, HostTask, HypervisorHost, Obeys, Why};
 
 use super::api::{self, Allowed, GuestKind, HostStatus, Vm};
 use super::round::Round;
@@ -36,6 +36,8 @@ const HEAVY: [&str; 10] = [
     "imgcopy",
     "download",
 ];
+/// Tasks that change nothing: they show a screen to a user, or fetch the lists of packages.
+const IDLE: [&str; 5] = ["vncproxy", "vncshell", "spiceproxy", "spiceshell", "aptupdate"];
 /// The deadline for all requests that only a busy host gets.
 const BUSY_WITHIN: Duration = Duration::from_secs(1);
 
@@ -45,6 +47,7 @@ pub(super) struct HostLook {
     status: HostStatus,
     tasks: Vec<HostTask>,
     scanned_pool: Option<String>,
+    begun: Vec<BegunTask>,
     /// The rights of defib's tokens. None if they are unknown.
     rights: Option<Allowed>,
     /// For each guest with a high use: the share of its time, in percent, in which it waited for a processor.
@@ -128,9 +131,11 @@ impl Guest {
         let status = status?;
         let identities = beneath.identities(round, until).await.unwrap_or_default();
         let heavy = |task: &api::Task| task.end.is_none() && HEAVY.contains(&task.upid.kind.as_str());
+        let begun = begun(tasks.as_deref().unwrap_or_default());
         let under_way = tasks.unwrap_or_default().into_iter().filter(heavy);
         let look = HostLook {
             status,
+            begun,
             tasks: under_way
                 .map(|task| HostTask { kind: task.upid.kind, guest: task.upid.guest })
                 .chain(background)
@@ -167,6 +172,20 @@ fn users<'a>(round: &'a Round, host: &'a str) -> Vec<(f64, &'a api::Guest)> {
     users.sort_by(|(one, _), (other, _)| other.total_cmp(one));
     users.truncate(HypervisorHost::GUESTS_MAX);
     users
+}
+
+/// The newest tasks that change something.
+fn begun(tasks: &[api::Task]) -> Vec<BegunTask> {
+    let told = |api::Task { upid, .. }: &api::Task| BegunTask {
+        kind: upid.kind.clone(),
+        guest: upid.guest,
+        user: upid.user.clone(),
+        at: upid.began,
+    };
+    let mut all: Vec<_> = tasks.iter().filter(|task| !IDLE.contains(&task.upid.kind.as_str())).map(told).collect();
+    all.sort_by_key(|task| std::cmp::Reverse(task.at));
+    all.truncate(HypervisorHost::TASKS_MAX);
+    all
 }
 
 /// Another host reports that this host does not answer.
@@ -222,6 +241,7 @@ fn facts(round: &Round, name: &str, look: &HostLook, nodes: &BTreeMap<u64, Strin
         memory_shared_bytes: look.status.memory_shared_bytes,
         guests: users(round, name).into_iter().map(guest).collect(),
         tasks: look.tasks.clone(),
+        begun: look.begun.clone(),
         defib: look.defib.clone(),
         obeys: Obeys::Yes,
         no_quorum: round.cluster.quorate == Some(false),
@@ -234,4 +254,20 @@ fn facts(round: &Round, name: &str, look: &HostLook, nodes: &BTreeMap<u64, Strin
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a number of processors, rounded up")]
 fn whole(cpus: f64) -> Option<u64> {
     (0.0..1e6).contains(&cpus).then(|| cpus.ceil() as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_tasks_are_told_also_when_they_have_ended_but_no_console() {
+        let task = |second: u8, kind: &str| {
+            let upid = format!("UPID:pve1:1:1:{second:X}:{kind}:101:ann@pve:").parse().unwrap();
+            api::Task { upid, end: Some("OK".to_owned()) }
+        };
+        let tasks: Vec<_> = (1..20).map(|second| task(second, "qmstart")).chain([task(20, "vncproxy")]).collect();
+        let told = begun(&tasks);
+        assert_eq!((told.len(), told[0].at.0, told[0].user.as_str()), (HypervisorHost::TASKS_MAX, 19_000, "ann@pve"));
+    }
 }

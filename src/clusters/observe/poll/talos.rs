@@ -17,7 +17,7 @@ use crate::client::talos::Talos;
 use crate::observe::disk_errors::Disks;
 use crate::observe::dmesg::Kills;
 use crate::observe::stalls::Stalls;
-use crate::observe::{image_pull, klog, last_words};
+use crate::observe::{applied, image_pull, klog, last_words};
 
 /// The lines of the kubelet's log that are read. A kubelet with a problem writes a few lines a second, and repeats its
 /// back-off every 90 s at the latest.
@@ -69,19 +69,20 @@ async fn answer(client: &Talos, kind: ProbeKind, deadline: Duration) -> Result<F
         ProbeKind::TalosDmesg => {
             let sent = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
             let until = Instant::now() + deadline;
-            let hear = |(kills, disks, stalls): &mut (Kills, Disks, Stalls), line: &str| {
+            let hear = |(kills, disks, stalls, configured): &mut (Kills, Disks, Stalls, Option<_>), line: &str| {
+                *configured = applied::at(line).or(*configured);
                 kills.hear(line);
                 disks.hear(line);
                 stalls.hear(line);
             };
-            let (kills, disks, stalls) = client.kernel_log(hear, deadline).await?;
+            let (kills, disks, stalls, configured) = client.kernel_log(hear, deadline).await?;
             // The names of the killed processes are required. Without them the answer would look as if the API server
             // was not killed.
             let left = until.saturating_duration_since(Instant::now());
             let pods = if kills.name_cgroups() { client.containers(left).await? } else { Vec::new() };
             let sent_unix_ms = i64::try_from(sent).unwrap_or(i64::MAX);
             let (disk_errors, stalls) = (disks.finish(sent_unix_ms), stalls.finish(sent_unix_ms));
-            Ok(Facts::TalosDmesg(KernelLog { disk_errors, stalls, ..kills.finish(&pods, sent_unix_ms) }))
+            Ok(Facts::TalosDmesg(KernelLog { disk_errors, stalls, configured, ..kills.finish(&pods, sent_unix_ms) }))
         }
         ProbeKind::EtcdStatus => client.etcd_status(deadline).await.map(Facts::EtcdStatus).map_err(of_etcd),
         ProbeKind::EtcdReadLinearizable => {

@@ -5,6 +5,7 @@ pub(super) mod certificate_refused;
 pub(crate) mod corrupt;
 pub(super) mod even_voters;
 pub(super) mod fragmented;
+pub(super) mod last_copy;
 pub(super) mod leader_flapping;
 pub(super) mod learner_stuck;
 pub(super) mod member_cut_off;

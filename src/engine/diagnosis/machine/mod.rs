@@ -16,6 +16,7 @@ pub(crate) mod kubelet_down;
 pub(crate) mod kubelet_left_stopped;
 pub(crate) mod kubelet_wedged;
 pub(super) mod large_packets_lost;
+pub(super) mod leaving;
 pub(super) mod logs_not_shipped;
 pub(super) mod memory_short;
 pub(super) mod network_card_hangs;

@@ -2,6 +2,7 @@
 
 pub(super) mod backup_failed;
 pub(super) mod backup_stale;
+pub(super) mod cluster_api_unusable;
 pub(crate) mod credential_expiring;
 pub(super) mod credentials_refused;
 pub(super) mod hypervisor_unusable;
