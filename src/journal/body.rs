@@ -15,6 +15,7 @@ use defib_engine::record::{IncidentState, RunEnd};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::changed::Changed;
 use super::heirs::Heirs;
 use super::notice::{Delivered, Notice};
 use super::row::Outcome;
@@ -59,6 +60,8 @@ pub enum Body {
     Command(Command),
     /// The way to the API servers changed.
     Route(Route),
+    /// Somebody changed something in the cluster.
+    Changed(Changed),
     /// A message to people.
     Notice(Notice),
     /// A receiver has a message.
@@ -176,6 +179,8 @@ pub struct State {
     pub root: Option<Named>,
     /// The root in a sentence, with its figures.
     pub cause: Option<String>,
+    /// What changed in the hour before.
+    pub changed: Option<String>,
     /// The findings between the root and the outage.
     pub effects: Vec<Named>,
     /// What else had to be repaired.

@@ -5,6 +5,7 @@ use defib_base::clock::Boot;
 use defib_engine::finding::FindingKey;
 use defib_engine::harm::{Harm, Loss};
 use defib_engine::record::{Batch, Intent, Order, Outcome as Ending, Record, StepId};
+use defib_engine::route::Route;
 use defib_engine::time::UnixMs;
 
 use super::body::{self, Body, Change, Named};
@@ -119,16 +120,17 @@ pub fn row(record: &Record, cluster: &str, at: UnixMs, boot: Option<&Boot>) -> N
                 findings: left.findings.iter().map(named).collect(),
             }),
         }),
+        Record::Changed(one) => Body::Changed(one.into()),
         Record::Harm(one) => Body::Harm(harm(one, cluster)),
         Record::Command { by, order } => Body::Command(command(by, order, boot)),
-        Record::Route { route, text } => Body::Route(body::Route {
-            direct: route.direct,
-            direct_since_ms: route.direct_since.map(|since| since.0),
-            ready: route.ready.clone(),
-            text: text.clone(),
-        }),
+        Record::Route { route, text } => Body::Route(way(route, text)),
     };
     NewRecord { at_ms: at.0, cluster: cluster.to_owned(), body }
+}
+
+fn way(route: &Route, text: &str) -> body::Route {
+    let direct_since_ms = route.direct_since.map(|since| since.0);
+    body::Route { direct: route.direct, direct_since_ms, ready: route.ready.clone(), text: text.to_owned() }
 }
 
 fn change(raised: bool) -> Change {

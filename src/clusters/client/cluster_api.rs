@@ -9,7 +9,7 @@ mod objects;
 mod tests;
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{self, Duration};
 
 use defib_base::awake::{Instant, timeout_at};
 use defib_engine::observation::{ClusterApi, Failure, Why};
@@ -41,13 +41,16 @@ pub struct Management {
     state: Mutex<State>,
 }
 
+/// The result of one reading.
+type Objects = Result<(Cluster, Machines), Trouble>;
+
 #[derive(Debug, Default)]
 struct State {
     connection: Option<Connection>,
     /// The place in [`VERSIONS`] of the version that is asked first.
     version: usize,
     /// The last result, and when it came.
-    last: Option<(Instant, Result<(Cluster, Machines), Trouble>)>,
+    last: Option<(time::Instant, Objects)>,
 }
 
 impl Management {
@@ -75,14 +78,14 @@ impl Management {
             Some(last) => last,
             None => {
                 let read = self.read(&mut state, until).await;
-                (Instant::now(), read)
+                (time::Instant::now(), read)
             }
         };
         let (_, read) = state.last.insert(last);
         read.as_ref().map(|(cluster, machines)| objects::marks(cluster, machines, node)).map_err(Clone::clone)
     }
 
-    async fn read(&self, state: &mut State, until: Instant) -> Result<(Cluster, Machines), Trouble> {
+    async fn read(&self, state: &mut State, until: Instant) -> Objects {
         let Management { namespace, name, .. } = self;
         for _ in VERSIONS {
             let folder = format!("/apis/cluster.x-k8s.io/{}/namespaces/{namespace}", VERSIONS[state.version]);

@@ -1,7 +1,7 @@
 //! The client certificate of a kubeconfig's user, for requests to API servers.
 //!
 //! Other ways to log in are refused by name: defib's clients use neither a token nor a program that fetches one. defib
-//! uses the server that the file names only for a management cluster. For all others its configuration has the addresses.
+//! uses the server that the file names only for a management cluster. Its configuration has all other addresses.
 
 use std::path::Path;
 

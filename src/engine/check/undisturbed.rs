@@ -80,7 +80,6 @@ fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
         vm_undisturbed::is_quiet(case, patient)?;
         return Ok(reason!("nobody works on the VM of {patient}", patient));
     }
-    // A machine that Cluster API has deleted reports nothing, so its marks come first.
     cluster_api_leaves_it(case, patient)?;
     let look = view.look_node(patient, ProbeKind::TalosServices);
     let own = [ProbeKind::TalosServices, ProbeKind::TalosStage].into_iter();
@@ -174,6 +173,7 @@ fn nobody_has_marked_it(case: &Case<'_>, node: &NodeName, still: bool) -> Result
 }
 
 /// The last marks that still count block. Silence alone does not: the management cluster may be the one that is down.
+/// The playbook's own node is judged before anything else, because a deleted machine reports nothing.
 fn cluster_api_leaves_it(case: &Case<'_>, node: &NodeName) -> Result<(), Hold> {
     let Some((marks, age)) = case.view.cluster_api(node) else { return Ok(()) };
     let (mark, lifts) = match (&marks.paused, marks.replaced) {

@@ -91,6 +91,16 @@ fn state() -> impl Strategy<Value = State> {
     })
 }
 
+fn changed() -> impl Strategy<Value = Changed> {
+    any::<(String, Option<String>, i64, i64, String)>().prop_map(|(sort, node, earliest_ms, latest_ms, text)| Changed {
+        sort,
+        node,
+        earliest_ms,
+        latest_ms,
+        text,
+    })
+}
+
 /// A strategy for each kind.
 fn each() -> Vec<BoxedStrategy<Body>> {
     type Words3 = (String, String, String);
@@ -157,11 +167,7 @@ fn each() -> Vec<BoxedStrategy<Body>> {
             .boxed(),
         heirs().prop_map(Body::Heirs).boxed(),
         state().prop_map(|state| Body::State(Box::new(state))).boxed(),
-        any::<(String, Option<String>, i64, i64, String)>()
-            .prop_map(|(sort, node, earliest_ms, latest_ms, text)| {
-                Body::Changed(Changed { sort, node, earliest_ms, latest_ms, text })
-            })
-            .boxed(),
+        changed().prop_map(Body::Changed).boxed(),
         any::<(String, i64)>().prop_map(|(text, at)| raw("notified", json!({"text": text, "at": [at]}))).boxed(),
     ]
 }

@@ -83,7 +83,7 @@ impl Stage {
 
     /// Makes the last answer this old.
     async fn age(&self, age: Duration) {
-        self.client.state.lock().await.last.as_mut().unwrap().0 = Instant::now().checked_sub(age).unwrap();
+        self.client.state.lock().await.last.as_mut().unwrap().0 = time::Instant::now().checked_sub(age).unwrap();
     }
 
     fn requests(&self) -> usize {

@@ -5,6 +5,7 @@
 //! causes. Left out: reading the journal, which the command line does.
 
 mod actions;
+mod changes;
 mod markdown;
 mod stretches;
 mod to_do;
@@ -236,6 +237,7 @@ impl<'a> Story<'a> {
                 .as_ref()
                 .map(|root| statement(format!("Cause: {}", self.titled(root)), self.raised(&root.finding))),
         );
+        said.extend(self.suspect());
         said.push(actions::summary(runs, self.rows));
         said.push(self.end(stretches));
         if let Some(first) = to_do.first() {
@@ -364,7 +366,9 @@ impl<'a> Story<'a> {
             statement(text, raised.iter().map(|one| one.seq))
         });
         let hour = earlier.iter().copied().filter(|row| row.at_ms >= from_ms);
-        let mut lines: Vec<Statement> = long.chain(self.events([].into_iter(), hour)).collect();
+        let mut lines = [self.events([].into_iter(), hour), self.changed_before()].concat();
+        lines.sort_by_key(|one| one.at_ms);
+        lines.splice(..0, long);
         if lines.is_empty() {
             let seen = earlier.last().map_or(self.rows[0], |row| row.seq);
             lines.push(statement("Nothing changed, as far as the journal says".to_owned(), [seen, self.rows[0]]));
@@ -411,6 +415,7 @@ impl<'a> Story<'a> {
         let earlier = || self.source.rows.iter().take_while(|row| row.at_ms < self.began_ms);
         let open: BTreeSet<i64> = self.open_before().values().map(|raised| raised.seq).collect();
         let mut lines = self.events(earlier().filter(|row| open.contains(&row.seq)), during);
+        lines.extend(self.changed_during());
         let at = |ms: i64, text: String, rows: &[i64]| Statement {
             at_ms: Some(ms),
             ..statement(text, rows.iter().copied())

@@ -210,3 +210,35 @@ fn a_repair_without_an_end_is_not_known_yet_and_the_last_one_is_never_left_out()
         assert_eq!(texts(&made.done).contains("did not help"), ends.contains(&"failed"), "{:#?}", made.done);
     }
 }
+
+#[test]
+fn changes_stand_before_and_during_the_incident_and_a_suspect_is_called_so() {
+    let changed = |seq, (from_s, until_s): (i64, i64), sort: &str, text: &str| {
+        let body = json!({"sort": sort, "node": "cp2", "earliest_ms": from_s * 1_000, "latest_ms": until_s * 1_000, "text": text});
+        row(seq, until_s, "changed", body)
+    };
+    let acted = json!({"run": "R-1", "action": "restart-service kubelet on cp3", "outcome": "done"});
+    let rows = [
+        changed(1, (6_000, 6_060), "workloads", "new namespace old"),
+        row(2, 7_000, "outcome", acted),
+        changed(3, (9_220, 9_280), "workloads", "new Helm release a/b"),
+        changed(4, (9_900, 9_900), "configuration", "cp2 got one"),
+        changed(5, (9_901, 9_901), "configuration", "cp2 got one"),
+        finding(6, 10_000, "apiserver-down", "cp1", "raised"),
+        incident(7, 10_005, &[("apiserver-down", "cp1")]),
+        changed(8, (9_960, 10_020), "workloads", "new namespace late"),
+        changed(9, (10_100, 10_110), "member", "cp4 joined"),
+        incident(10, 10_200, &[]),
+    ];
+    let made = report(&rows, &[]).unwrap();
+    let before = [
+        "Suspect: defib ran restart-service kubelet on cp3.",
+        "Suspect: new Helm release a/b (at some time since 02:33:40).",
+        "cp2 got one.",
+        "Suspect: new namespace late (at some time since 02:46:00).",
+    ];
+    assert_eq!(texts(&made.before), before.join("\n"));
+    let suspect = "Suspect, not proven: new Helm release a/b, 12m before. \"The hour before\" has 2 more suspects.";
+    assert!(made.summary.iter().any(|one| one.text == suspect && one.rows == [3]), "{:#?}", made.summary);
+    assert!(texts(&made.timeline).contains("cp4 joined.") && !texts(&made.timeline).contains("late"), "{made:#?}");
+}

@@ -1,0 +1,130 @@
+//! What changed in the hour before a fault, and which of it is a suspect: for `status` and for the report alike.
+//!
+//! A suspect came before the fault, and is of a sort that can cause it. That proves nothing, so it is never called the
+//! cause.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use defib_engine::diagnosis::{self, Part};
+use defib_engine::finding::{FindingKey, Layer};
+use defib_engine::observation::{Changed, Sort};
+use defib_engine::status::Status;
+use defib_engine::time::{Human, UnixMs};
+
+/// No workload reaches these parts.
+const BEYOND_WORKLOADS: [Part; 9] = [
+    Part::Host,
+    Part::Manager,
+    Part::Task,
+    Part::Vm,
+    Part::VmNetwork,
+    Part::Clock,
+    Part::EtcdTrust,
+    Part::ApiTrust,
+    Part::Peers,
+];
+
+/// The root of a fault, and when the fault began.
+pub(crate) struct Fault<'a> {
+    /// The root's finding.
+    pub(crate) finding: &'a str,
+    /// The nodes that have it; empty if it is the cluster's.
+    pub(crate) nodes: Vec<&'a str>,
+    pub(crate) began: UnixMs,
+}
+
+impl Fault<'_> {
+    /// Whether a change of this sort, in this place, can cause the root.
+    pub(crate) fn suspects(&self, change: &Changed) -> bool {
+        let Some(rule) = diagnosis::rule(self.finding).filter(|rule| rule.layer() != Layer::Observer) else {
+            return false;
+        };
+        let there = self.nodes.is_empty() || change.node.as_deref().is_none_or(|node| self.nodes.contains(&node));
+        let beyond = BEYOND_WORKLOADS.contains(&rule.part);
+        match change.sort {
+            Sort::Workloads => !beyond,
+            Sort::Member => rule.layer() >= Layer::Etcd,
+            Sort::Configuration | Sort::Version => there && rule.layer() != Layer::Host,
+            // A task for one guest loads the disks of all.
+            Sort::Task => rule.layer() <= Layer::Machine || rule.part == Part::Wal || there && change.node.is_some(),
+            Sort::Action => true,
+        }
+    }
+
+    /// The change to look at first: the last suspect, or else the last change.
+    pub(crate) fn first<'c, T>(&self, all: &'c [T], change: impl Fn(&T) -> &Changed) -> Option<&'c T> {
+        let rank = |one: &&T| {
+            let one = change(one);
+            // One that surely came before the fault says more than one that may be an answer to it.
+            (self.suspects(one), one.latest <= self.began, Reverse(self.began.since(one.latest)))
+        };
+        all.iter().max_by_key(rank)
+    }
+
+    /// `12m before`: how long before the fault a change had happened.
+    pub(crate) fn distance(&self, change: &Changed) -> String {
+        match self.began.since(change.latest).as_secs() {
+            0 => "at about that time".to_owned(),
+            seconds @ ..60 => format!("{seconds}s before"),
+            seconds => format!("{} before", Human(Duration::from_secs(seconds / 60 * 60))),
+        }
+    }
+}
+
+/// One line about the hour before `since_ms`: `suspect, 12m before: new Helm release a/b; 2 other changes`. `None`:
+/// nothing is wrong, or no change is known.
+pub(crate) fn line(status: &Status, root: Option<&FindingKey>, since_ms: Option<i64>) -> Option<String> {
+    let (root, began) = (root?, UnixMs(since_ms?));
+    let alike = status.findings.iter().map(|one| &one.key).filter(|key| key.rule == root.rule).chain([root]);
+    let nodes = alike.filter_map(|key| key.subject.node()).map(String::as_str).collect();
+    let fault = Fault { finding: root.rule, nodes, began };
+    let before: Vec<&Changed> = status.changes.iter().filter(|one| one.is_before(began)).collect();
+    let first = fault.first(&before, |one| *one)?;
+    let suspect = if fault.suspects(first) { "suspect, " } else { "" };
+    let others = match before.len() - 1 {
+        0 => String::new(),
+        1 => "; 1 other change".to_owned(),
+        many => format!("; {many} other changes"),
+    };
+    Some(format!("{suspect}{}: {}{others}", fault.distance(first), first.text))
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::finding::Subject;
+
+    use super::*;
+
+    const BEGAN_S: i64 = 10_000;
+
+    fn change(sort: Sort, node: Option<&str>, from_s: i64, until_s: i64) -> Changed {
+        let at = |after_s: i64| UnixMs((BEGAN_S + after_s) * 1_000);
+        let (node, text) = (node.map(str::to_owned), sort.name().to_owned());
+        Changed { sort, node, earliest: at(from_s), latest: at(until_s), text }
+    }
+
+    fn told(root: &'static str, changes: &[Changed]) -> Option<String> {
+        assert!(diagnosis::rule(root).is_some(), "{root}");
+        let root = FindingKey { rule: root, subject: Subject::Node("cp1".to_owned()) };
+        line(&Status { changes: changes.into(), ..Status::default() }, Some(&root), Some(BEGAN_S * 1_000))
+    }
+
+    #[test]
+    fn a_suspect_comes_before_a_later_change_that_cannot_be_the_cause() {
+        let all = [change(Sort::Workloads, None, -800, -740), change(Sort::Version, Some("cp2"), -40, -30)];
+        assert_eq!(told("apiserver-oom-killed", &all).unwrap(), "suspect, 12m before: workloads; 1 other change");
+        assert_eq!(told("vm-stopped", &all).unwrap(), "30s before: version; 1 other change");
+        assert_eq!(told("observer-isolated", &all[..1]).unwrap(), "12m before: workloads");
+    }
+
+    #[test]
+    fn only_what_may_have_happened_in_the_hour_before_counts() {
+        let (old, later) = (change(Sort::Action, None, -3_700, -3_601), change(Sort::Action, None, 1, 1));
+        assert_eq!(told("apiserver-down", &[old, later]), None);
+        let upgrade = change(Sort::Version, Some("cp1"), -2, 200);
+        assert_eq!(told("apiserver-down", &[upgrade]).unwrap(), "suspect, at about that time: version");
+        let status = Status { changes: [change(Sort::Action, None, -1, -1)].into(), ..Status::default() };
+        assert_eq!(line(&status, None, None), None, "all is well");
+    }
+}
