@@ -368,6 +368,7 @@ impl Cluster {
             wall: poll.now.wall,
             seen_once: self.policy.seen_once,
             ages: self.policy.guards.wants_fresh(),
+            hearsay: None,
         }
     }
 

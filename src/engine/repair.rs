@@ -194,6 +194,7 @@ mod tests {
             wall: NOW.wall,
             seen_once: false,
             ages: true,
+            hearsay: None,
         };
         let service = RestartableService::Kubelet;
         let left = left_stopped(&view, &node, service).unwrap();

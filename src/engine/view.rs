@@ -3,6 +3,7 @@
 //!
 //! Left out: any judgement of what it means.
 
+mod hearsay;
 mod vip;
 
 use std::collections::BTreeSet;
@@ -80,6 +81,8 @@ pub struct View<'a> {
     pub seen_once: bool,
     /// Whether observations become stale. False only in tests that leave out the guard *fresh*.
     pub ages: bool,
+    /// Received lines that stand for one node's kernel log; `None` except within [`View::by_hearsay`].
+    pub hearsay: Option<&'a Observation>,
 }
 
 impl<'a> View<'a> {
@@ -110,7 +113,8 @@ impl<'a> View<'a> {
     /// The state of one kind of probe of a node.
     #[must_use]
     pub fn look_node(&self, node: &NodeName, kind: ProbeKind) -> Look<'a> {
-        self.judge(self.world.nodes.get(node).and_then(|kinds| kinds.get(&kind)), kind)
+        let own = self.world.nodes.get(node).and_then(|kinds| kinds.get(&kind));
+        self.judge(self.hearsay_of(node, kind).or(own), kind)
     }
 
     /// The facts of this type from a node.
@@ -249,6 +253,7 @@ impl<'a> View<'a> {
     pub fn failing_disk(&self, node: &NodeName) -> Option<(&'a DiskError, Duration)> {
         let newest = self.world.nodes.get(node).and_then(|kinds| kinds.get(&ProbeKind::TalosDmesg));
         let newest = newest.filter(|log| matches!(log.seen, Seen::Healthy(_))).or(self.world.kernel_logs.get(node));
+        let newest = self.hearsay_of(node, ProbeKind::TalosDmesg).or(newest);
         let Some(Observation { seen: Seen::Healthy(Facts::TalosDmesg(log)), sent, .. }) = newest else { return None };
         let since = self.now.since(*sent);
         let errors = log.disk_errors.iter().map(|error| (error, error.ago + since));

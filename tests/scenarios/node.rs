@@ -61,7 +61,7 @@ pub(super) struct Node {
     pods: u64,
     back_off: Option<(Duration, Tick)>,
     /// What its logs say of a pod that does not run, and of disks.
-    written: Written,
+    pub(crate) written: Written,
     /// Which process was killed, and when, for want of memory.
     kills: Vec<(&'static str, Tick)>,
     /// What few scenarios say.
@@ -167,7 +167,7 @@ impl Node {
             }
             ("machine", _) => return self.gauges.set_machine(&clause.split(' ').collect::<Vec<_>>(), now),
             ("containerd", state) => drop(self.services.insert("containerd", talos_word(state)?)),
-            ("kubelet" | "kernel", _) if self.written.set(part, clause, now) => {}
+            ("kubelet" | "kernel" | "sends", _) if self.written.set(part, clause, now) => {}
             ("kubelet", state) => {
                 // Since when it runs, or when it ended.
                 if (state == "Running") != self.services.get("kubelet").is_some_and(|known| known == "Running") {

@@ -157,7 +157,9 @@ impl World {
             let last = node.last_line.unwrap_or(sent);
             (last > Tick(0)).then(|| (name.clone(), sent.since(last)))
         };
-        Logs { listening_for: sent.since(Tick(0)), silent_for: self.nodes.iter().filter_map(last).collect() }
+        let said = |(name, node): (&NodeName, &Node)| Some((name.clone(), node.written.of_what_it_sends(sent)?));
+        let kernel = self.nodes.iter().filter_map(said).collect();
+        Logs { listening_for: sent.since(Tick(0)), silent_for: self.nodes.iter().filter_map(last).collect(), kernel }
     }
 
     fn set_credential(&mut self, what: &str, clause: &str, now: Tick) -> Result<bool, String> {

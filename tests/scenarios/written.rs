@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use defib::observe::disk_errors::Disks;
+use defib::observe::dmesg::Kills;
 use defib::observe::stalls::Stalls;
 use defib::observe::{image_pull, klog, last_words};
 use defib_engine::observation::{KernelLog, KubeletLog};
@@ -24,6 +25,8 @@ pub(crate) struct Written {
     pub(crate) syncs_every_s: Option<u64>,
     /// The kernel's lines.
     kernel: Vec<(String, Tick)>,
+    /// The kernel's lines that came from its address. They need not be in its log.
+    sends: Vec<(String, Tick)>,
 }
 
 impl Written {
@@ -31,6 +34,7 @@ impl Written {
     pub(crate) fn set(&mut self, part: &str, clause: &str, now: Tick) -> bool {
         match (part, clause) {
             ("kernel", _) => self.kernel.push((clause.to_owned(), now)),
+            ("sends", _) => self.sends.push((clause.to_owned(), now)),
             ("apiserver", _) => self.ended = clause.strip_prefix("says ").map(|line| (line.to_owned(), now)),
             (_, "says nothing") => (self.says, self.pulls) = (None, None),
             (_, "is 1.35") => self.syncs_every_s = Some(90),
@@ -69,6 +73,15 @@ impl Written {
         let ended = last.and_then(|line| last_words::read(&line, now));
         let said = KubeletLog { ended, ..klog::read(&line.unwrap_or_default(), now) };
         image_pull::complete(said, &pull.unwrap_or_default(), now)
+    }
+
+    /// What the lines say that came from its address within the last hour; `None`: none came.
+    pub(crate) fn of_what_it_sends(&self, sent: Tick) -> Option<KernelLog> {
+        let kernel = self.sends.iter().filter(|(_, at)| sent.since(*at).as_secs() < 3_600).cloned().collect();
+        let (sends, mut kills) = (Written { kernel, ..Written::default() }, Kills::default());
+        sends.kernel.iter().for_each(|(words, at)| kills.hear(&format!("kern: err: [{}]: {words}", stamp(*at))));
+        let oom_kills = kills.finish(&[], wall(sent).0).oom_kills;
+        (!sends.kernel.is_empty()).then(|| KernelLog { oom_kills, ..sends.of_the_kernel(sent) })
     }
 
     /// What the kernel's lines say of the machine.

@@ -308,7 +308,7 @@ fn the_disks_work(case: &Case<'_>) -> Result<(), Hold> {
 }
 
 fn its_disks_work(case: &Case<'_>, node: &NodeName) -> Result<(), Hold> {
-    let Some((error, ago)) = case.view.failing_disk(node) else { return Ok(()) };
+    let Some((error, ago)) = case.view.failing_disk(node) else { return no_line_says_otherwise(case, node) };
     let lifts = if error.lasts { Lift::Person } else { Lift::At(case.view.now + (DISK_ERRS_FOR - ago)) };
     let way_out = if error.lasts { ". Repair the disk, then reboot the node yourself" } else { "" };
     let reason = reason!(
@@ -320,6 +320,22 @@ fn its_disks_work(case: &Case<'_>, node: &NodeName) -> Result<(), Hold> {
         way_out
     );
     CHECK.hold(reason, lifts)
+}
+
+/// Anybody can send a line. So it blocks for an hour at most, and never blocks an operator's command.
+fn no_line_says_otherwise(case: &Case<'_>, node: &NodeName) -> Result<(), Hold> {
+    let said = case.view.by_hearsay(node, |view| view.failing_disk(node).map(|(error, ago)| (error.clone(), ago)));
+    let Some((error, ago)) = said.filter(|(_, ago)| *ago < DISK_ERRS_FOR && case.person.is_none()) else {
+        return Ok(());
+    };
+    let reason = reason!(
+        "a received log line says that the disk {device} of {node} has errors ({ago} ago: {line})",
+        device = error.device,
+        node,
+        ago,
+        line = error.line
+    );
+    CHECK.hold(reason, Lift::At(case.view.now + (DISK_ERRS_FOR - ago)))
 }
 
 /// While another machine answers at the VIP, a restart of the VIP's manager does not help. A node whose own machine

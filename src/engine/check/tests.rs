@@ -77,6 +77,7 @@ fn with<T>(world: &World, elsewhere: Elsewhere, sources: &[ProbeKind], look: imp
             wall: now.wall,
             seen_once: false,
             ages: true,
+            hearsay: None,
         },
         playbook: &playbook,
         patient: &patient,

@@ -4,15 +4,29 @@ use std::time::Duration;
 
 use super::tracked::Tracked;
 use super::{Cluster, Poll, figures};
-use crate::finding::{Class, FindingKey, Subject, Verdict};
+use crate::diagnosis::Rule;
+use crate::finding::{Class, Evidence, FindingKey, Subject, Verdict};
 use crate::incident::{Act, Open, Places, Sign};
-use crate::observation::Target;
+use crate::observation::{ProbeKind, Target};
 use crate::record::Record;
 use crate::status::{self, Shared};
 use crate::time::Now;
+use crate::view::View;
 
 /// A fault that begins on most nodes within this time is one fault of all of them.
 pub(super) const SHARED_WITHIN: Duration = Duration::from_secs(5 * 60);
+
+/// What the lines that a node has sent say of a risk that is unknown for want of its kernel's log.
+fn hearsay(view: &View<'_>, rule: &Rule, subject: &Subject, verdict: &Verdict) -> Option<Evidence> {
+    let wanted = matches!(verdict, Verdict::Unknown(_)) && rule.class == Class::Risk;
+    let node = subject.node().filter(|_| wanted && rule.reads.contains(&ProbeKind::TalosDmesg))?;
+    view.by_hearsay(node, |view| match (rule.assess)(view, subject, false) {
+        Verdict::Raised(said) => {
+            Some(Evidence { text: format!("{} (from a received log line, not verified)", said.text), ..said })
+        }
+        Verdict::Clear | Verdict::Unknown(_) => None,
+    })
+}
 
 impl Cluster {
     /// Judges every rule again.
@@ -31,7 +45,8 @@ impl Cluster {
                 };
                 self.sight.bursts.raised(target, now.mono);
             }
-            poll.batch.records.extend(tracked.take(key, verdict, timing, now));
+            let hearsay = hearsay(&self.view(poll), rule, &key.subject, &verdict);
+            poll.batch.records.extend(tracked.take(key, (verdict, hearsay), timing, now));
         }
         poll.batch.records.extend(tracks.open_early(now));
         self.tracked = tracks;

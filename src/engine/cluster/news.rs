@@ -54,6 +54,7 @@ fn differ(before: &Facts, now: &Facts) -> bool {
             told(a) != told(b)
         }
         (Facts::Workers(a), Facts::Workers(b)) => (a.all, a.lost) != (b.all, b.lost),
+        (Facts::Logs(_), Facts::Logs(_)) => false,
         (Facts::HypervisorVm(a), Facts::HypervisorVm(b)) => {
             (&a.host, &a.state, &a.lock, &a.task, &a.ha, a.cpu_units)
                 != (&b.host, &b.state, &b.lock, &b.task, &b.ha, b.cpu_units)

@@ -22,6 +22,8 @@ pub(crate) struct Tracked {
     /// A warning that is shown before `latch` opens, because something that it explains has failed. No playbook reads
     /// it.
     early: Latch,
+    /// Since when it is shown only because of lines that anybody could have sent. No playbook reads it.
+    hearsay: Option<Tick>,
     /// When it began, by the wall clock at the time at which it opened.
     pub(crate) since: UnixMs,
     /// When it began by its evidence, and when it was last grave; `None`: it is neither open nor about to.
@@ -54,6 +56,7 @@ impl Tracked {
             rule,
             latch: Latch::default(),
             early: Latch::default(),
+            hearsay: None,
             since: UnixMs::default(),
             began: None,
             traits: Traits::default(),
@@ -73,12 +76,12 @@ impl Tracked {
     /// Since when people see it as open: it lasts, or it comes and goes. Repairs depend on the latch alone.
     pub(crate) fn open_since(&self) -> Option<Tick> {
         let comes_and_goes = self.flaps.as_ref().and_then(Flaps::open_since);
-        [self.latch.open_since(), self.early.open_since(), comes_and_goes].into_iter().flatten().min()
+        [self.latch.open_since(), self.early.open_since(), self.hearsay, comes_and_goes].into_iter().flatten().min()
     }
 
     /// It is open, and not only because it comes and goes.
     fn stands(&self) -> bool {
-        self.latch.open_since().or(self.early.open_since()).is_some()
+        self.latch.open_since().or(self.early.open_since()).or(self.hearsay).is_some()
     }
 
     /// It as a cause and as an effect.
@@ -105,7 +108,7 @@ impl Tracked {
 
     /// When it was last seen, if it is open only because it has been unknown since.
     pub(crate) fn last_seen(&self) -> Option<Now> {
-        (self.stands() && self.unknown.is_some()).then_some(self.seen)
+        (self.stands() && self.unknown.is_some() && self.hearsay.is_none()).then_some(self.seen)
     }
 
     /// How long it has been unknown.
@@ -133,8 +136,14 @@ impl Tracked {
         self.open_since().is_some() && !self.stands() && !self.may_last()
     }
 
-    /// Takes a verdict; says whether the finding opened or closed.
-    pub(crate) fn take(&mut self, key: &FindingKey, verdict: Verdict, timing: Timing, now: Now) -> Option<Record> {
+    /// Takes a verdict, and what received lines say if it is unknown. Says whether the finding opened or closed.
+    pub(crate) fn take(
+        &mut self,
+        key: &FindingKey,
+        (verdict, hearsay): (Verdict, Option<Evidence>),
+        timing: Timing,
+        now: Now,
+    ) -> Option<Record> {
         let (signal, unknown) = match verdict {
             Verdict::Raised(evidence) => {
                 self.see(evidence, now);
@@ -152,6 +161,12 @@ impl Tracked {
             Signal::Raised => {}
         }
         let was_open = self.open_since().is_some();
+        // What defib has seen itself goes first.
+        let hearsay = hearsay.filter(|_| self.latch.open_since().or(self.early.open_since()).is_none());
+        self.hearsay = hearsay.map(|evidence| {
+            self.see(evidence, now);
+            self.hearsay.unwrap_or(now.mono)
+        });
         if self.latch.update(signal, timing, now.mono) == Some(Change::Closed) {
             self.closed = Some(now);
         }

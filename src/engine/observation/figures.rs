@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::NodeName;
+use super::{KernelLog, NodeName};
 use crate::time::UnixMs;
 
 /// The members of an etcd cluster, as one member has them in its own data.
@@ -232,12 +232,14 @@ pub struct Snapshot {
     pub bytes: u64,
 }
 
-/// The log lines that machines send to defib (Talos's `machine.logging`). Only their arrival matters, not their
-/// content.
+/// The log lines that machines send to defib (Talos's `machine.logging` and `KmsgLogConfig`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Logs {
     /// How long defib had been listening when this was asked.
     pub listening_for: Duration,
     /// How long ago the last line came from each node when this was asked. A node that never sent a line is absent.
     pub silent_for: BTreeMap<NodeName, Duration>,
+    /// What the kernel's lines of the last hour say, of each node where they say anything. Anybody can send such a
+    /// line: only `View::by_hearsay` reads this.
+    pub kernel: BTreeMap<NodeName, KernelLog>,
 }

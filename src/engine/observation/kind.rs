@@ -76,7 +76,7 @@ pub enum Needs {
     Snapshots,
     /// Only a running defib, which knows its own listeners and receivers.
     Program,
-    /// A receiver for the machines' logs. It cannot be configured yet.
+    /// A receiver for the machines' logs, and machines that run Talos.
     Logs,
     /// A hypervisor.
     Hypervisor,
@@ -88,7 +88,7 @@ impl Needs {
     /// Whether a configuration can provide it.
     #[must_use]
     pub fn can_be_configured(self) -> bool {
-        !matches!(self, Needs::Logs)
+        true
     }
 }
 
@@ -200,11 +200,11 @@ probes! {
         name: "snapshots", speaks_for: SpeaksFor::Cluster, path: Path::Own, needs: Needs::Snapshots,
         every: ms(30_000), deadline: ms(2_000), facts: || Facts::Snapshots(Default::default()),
     }
-    /// When the last log line came from each machine.
+    /// When the last log line came from each machine, and what its kernel's lines say. They are read from defib's disk.
     Logs {
         noun: "the received logs",
         name: "logs", speaks_for: SpeaksFor::Cluster, path: Path::Own, needs: Needs::Logs,
-        every: ms(30_000), deadline: ms(2_000), facts: || Facts::Logs(Default::default()),
+        every: ms(5_000), deadline: ms(2_000), facts: || Facts::Logs(Default::default()),
     }
     /// A TCP connection to an address outside the clusters (`canaries`): does defib's own network work?
     Canary {
@@ -407,7 +407,7 @@ impl ProbeKind {
     pub fn common() -> impl Iterator<Item = ProbeKind> {
         let common = |spec: &&ProbeSpec| {
             spec.needs.can_be_configured()
-                && !matches!(spec.needs, Needs::Snapshots | Needs::Hypervisor | Needs::Program | Needs::ClusterApi)
+                && !matches!(spec.needs, Needs::Snapshots | Needs::Hypervisor | Needs::Program | Needs::Logs | Needs::ClusterApi)
         };
         PROBES.iter().filter(common).map(|spec| spec.kind)
     }
@@ -452,8 +452,9 @@ impl ProbeKind {
             Needs::Credential => Some("`kubernetes`, `etcd` or `talos`"),
             Needs::Snapshots => Some("`snapshots`"),
             Needs::Hypervisor => Some("`hypervisor`"),
+            Needs::Logs => Some("`logs` and `talos`"),
             Needs::ClusterApi => Some("`cluster-api`"),
-            Needs::Nothing | Needs::Program | Needs::Logs => None,
+            Needs::Nothing | Needs::Program => None,
         }
     }
 

@@ -147,7 +147,7 @@ fields! {
     Snapshots { every, newest, failed }
     Snapshot { at, bytes }
     SafetyNets { broken }
-    Logs { listening_for, silent_for }
+    Logs { listening_for, silent_for, kernel }
     ObserverHealth { late, pause_file }
     Command { id, by, ask }
     Recover { cluster, playbook, node, plan, waive_for, pass_limits }

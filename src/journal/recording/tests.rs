@@ -109,7 +109,8 @@ fn where_set_up() -> [Event; 3] {
     let facts =
         Snapshots { every: std::time::Duration::from_secs(3_600), newest, failed: Some("the disk is full".to_owned()) };
     let silent_for = [("cp1".to_owned(), std::time::Duration::from_millis(1_500))].into();
-    let logs = Logs { listening_for: std::time::Duration::from_secs(60), silent_for };
+    let kernel = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();
+    let logs = Logs { listening_for: std::time::Duration::from_secs(60), silent_for, kernel };
     let nets = (ProbeKind::SafetyNets, Facts::SafetyNets(SafetyNets { broken: vec!["the port is taken".to_owned()] }));
     [(ProbeKind::Snapshots, Facts::Snapshots(facts)), (ProbeKind::Logs, Facts::Logs(logs)), nets].map(
         |(kind, facts)| {

@@ -77,6 +77,7 @@ impl Play {
             wall: UnixMs::default(),
             seen_once: false,
             ages: true,
+            hearsay: None,
         };
         let told = self.router.judge(view, vip_lost, &self.lost);
         (self.router.route().direct, self.router.route().ready.join(" "), told)

@@ -2,9 +2,9 @@
 //!
 //! Source: incident B of 2025-04, which central logs would have shown sooner. Talos sends logs where `machine.logging`
 //! says. defib cannot read that setting, because the machine configuration holds secrets. So defib listens for the log
-//! lines themselves, and ignores what they say. No configuration can turn that on yet, so this rule is not in use yet.
+//! lines themselves.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Ill, Part, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -16,12 +16,15 @@ pub(crate) static RULE: Rule = Rule {
     name: "logs-not-shipped",
     meaning: "defib has received no log line from the machine for ten minutes. If the machine fails, its last logs are lost",
     title: "{node} sends no logs",
-    next: &["Set a log destination in its Talos configuration: `machine.logging.destinations`."],
+    next: &[
+        "See who sends lines: `defib logs`. A node that sends from another address is listed by that address.",
+        "Make Talos send its logs to defib, and open the port of `logs.listen` to the nodes. `defib audit` prints the patch.",
+    ],
     without_talos: &[],
     part: Part::Talos,
     ill: Ill::Apart,
     class: Class::Advice,
-    tags: &[],
+    tags: &[Tag::OnlyWithTalos],
     scope: Scope::Node,
     reads: &[ProbeKind::Logs],
     timing: Timing::ms(0, 0),

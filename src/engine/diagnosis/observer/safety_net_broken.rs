@@ -13,7 +13,7 @@ const KIND: ProbeKind = ProbeKind::SafetyNets;
 
 pub(crate) static RULE: Rule = Rule {
     name: "safety-net-broken",
-    meaning: "the API fallback cannot listen, its kubeconfig cannot be written, a receiver has not accepted the last message or heartbeat, or `metrics-listen` cannot listen or has no valid certificate",
+    meaning: "the API fallback cannot listen, its kubeconfig cannot be written, a receiver has not accepted the last message or heartbeat, `metrics-listen` cannot listen or has no valid certificate, or the machines' logs cannot be received",
     title: "a safety net of defib does not work, and will be missing in an outage",
     next: &[
         "Check the files that defib.yaml names: `defib config check`.",
