@@ -18,6 +18,7 @@ mod agreement_tests;
 mod backup;
 mod binding;
 mod kept;
+mod logs;
 mod own;
 mod ports;
 mod program;
@@ -123,6 +124,9 @@ pub enum DaemonError {
     /// The thread that sends messages did not start.
     #[error("cannot start the thread that notifies people")]
     Notify(#[source] std::io::Error),
+    /// The thread that receives the machines' logs did not start.
+    #[error("cannot start the thread that receives logs")]
+    Logs(#[source] std::io::Error),
     /// The thread that prints the story did not start.
     #[error("cannot start the thread that prints the story")]
     Story(#[source] std::io::Error),
@@ -241,7 +245,9 @@ async fn round(
     let awaited = driver.ports.outside.awaited().clone();
     let telling = Telling::new(&hub, kept, lasts);
     let loaded = Loaded { config, playbooks };
+    let receives = lasts && without_journal.is_none();
     let mut running = Running::start(loaded, (saved, begins), without_journal, telling)?;
+    let _logs = receives.then(|| logs::start(running.current(), &hub)).transpose()?;
     let (fresh, mut loads) = mpsc::channel(1);
     if let Some(asked) = lasts.then(|| hub.reloads()).flatten() {
         tokio::spawn(reload::read(asked, running.current(), fresh));

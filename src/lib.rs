@@ -15,7 +15,7 @@ pub mod faults;
 pub use defib_base::{
     awake, clock, file, kubeconfig, listener, nets, pem, private, promtext, secret, shown, user, wall, yaml,
 };
-pub use defib_clusters::{authority, client, clients, execute, hypervisor, keys, lifeline, observe, snapshot};
+pub use defib_clusters::{authority, client, clients, execute, hypervisor, keys, lifeline, logs, observe, snapshot};
 pub use defib_config as config;
 pub use defib_config::playbook;
 pub use defib_journal as journal;

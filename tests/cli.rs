@@ -22,6 +22,8 @@ mod config;
 mod doors;
 #[path = "cli/journal.rs"]
 mod journal;
+#[path = "cli/logs.rs"]
+mod logs;
 #[path = "cli/nets.rs"]
 mod nets;
 #[path = "cli/notify.rs"]

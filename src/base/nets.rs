@@ -22,6 +22,8 @@ pub enum Kind {
     Receiver,
     /// The listener for a Prometheus on another host.
     MetricsListen,
+    /// The receiver of the machines' logs.
+    Logs,
 }
 
 impl Kind {
@@ -32,6 +34,7 @@ impl Kind {
             Kind::Kubeconfig => "lifeline.kubeconfig",
             Kind::Receiver => "notify",
             Kind::MetricsListen => "metrics-listen",
+            Kind::Logs => "logs.listen",
         }
     }
 }

@@ -1,10 +1,14 @@
 //! `defib audit`: what to improve on a quiet day, with the exact change.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
 use super::{Exit, Output, again, check, out_json, real, runtime, show};
-use crate::api::{Advice, Check, Level, Open};
-use crate::config::Config;
+use crate::api::{Advice, Check, Level, Open, ship_logs};
+use crate::config::{Config, Node};
+use crate::logs::Folder;
 use crate::report::{COLUMNS, titled, typed, wrap};
 use defib_engine::diagnosis;
+use defib_engine::observation::Needs;
 use defib_engine::playbook::Playbook;
 
 #[derive(Debug, clap::Args)]
@@ -26,10 +30,11 @@ pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) 
         let beside = check::only(typed.cluster.as_deref(), &mut config)?;
         Ok(runtime()?.block_on(check::look(&config, beside, playbooks)))
     });
-    let reports = match reports {
+    let mut reports = match reports {
         Ok(reports) => reports,
         Err(exit) => return exit,
     };
+    reports.iter_mut().for_each(|report| add_the_patch(report, &config));
     let unknown = reports.iter().any(|report| report.state.headline.state == Level::Unknown);
     let exit = if unknown { Exit::CannotTell } else { Exit::Well };
     if typed.output == Output::Json {
@@ -45,7 +50,33 @@ pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) 
         let text = "If the nodes are VMs on Proxmox: with `hypervisor` in defib.yaml, defib also checks their hosts.";
         wrap(text, 0, COLUMNS).iter().for_each(|line| show(line));
     }
+    if config.logs.is_none() && config.clusters.iter().any(|cluster| cluster.talos.is_some()) {
+        show("");
+        let text = "With `logs: { listen: ADDRESS:6050 }` in defib.yaml, defib keeps the last log lines of a machine that \
+            fails. This command then prints the patch for Talos.";
+        wrap(text, 0, COLUMNS).iter().for_each(|line| show(line));
+    }
     exit
+}
+
+/// Adds the patch for the nodes that send no logs.
+fn add_the_patch(report: &mut Check, config: &Config) {
+    let cluster = config.clusters.iter().find(|one| one.name == report.state.cluster && one.gives(Needs::Logs));
+    let Some((cluster, logs)) = cluster.zip(config.logs) else { return };
+    let folder = Folder::beside(&config.journal);
+    // Lines that this user may not read are no reason for the patch.
+    let has_lines = |node: &Node| !matches!(folder.node(&cluster.name, &node.name).last_ms(), Ok(None));
+    let every_address = cluster.nodes.first().filter(|_| logs.listen.ip().is_unspecified());
+    let own = every_address.and_then(|node| own_address(node.address)).unwrap_or(logs.listen.ip());
+    ship_logs(&mut report.advice, &cluster.nodes, has_lines, SocketAddr::new(own, logs.listen.port()));
+}
+
+/// This host's address on the way to a node. No packet is sent.
+fn own_address(node: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr = if node.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((node, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 fn lines(report: &Check, defib: &str) -> Vec<String> {
@@ -79,10 +110,18 @@ fn lines(report: &Check, defib: &str) -> Vec<String> {
 fn one(number: usize, advice: &Advice, defib: &str) -> Vec<String> {
     let mut title = advice.title.chars();
     let title: String = title.next().into_iter().flat_map(char::to_uppercase).chain(title).collect();
+    // A node's name keeps its small letter.
+    let title = if advice.nodes.iter().any(|node| advice.title.starts_with(&format!("{node} "))) {
+        &advice.title
+    } else {
+        &title
+    };
     let indented = |text: &str, mark: &str| wrap(&format!("   {mark}{text}"), 3 + mark.chars().count(), COLUMNS);
     let mut lines = wrap(&format!("{number}. {title}  [{}]", advice.finding), 3, COLUMNS);
     lines.extend(advice.evidence.iter().filter(|text| !text.is_empty()).flat_map(|text| indented(text, "")));
     lines.extend(advice.next.iter().flat_map(|step| indented(&typed(step, defib), "→ ")));
+    // In one line, so that it can be copied.
+    lines.extend(advice.command.iter().map(|command| format!("     {command}")));
     lines.extend(advice.written_as.iter().flat_map(|one| indented(&format!("{}: {}", one.tool, one.text), "  ")));
     lines
 }

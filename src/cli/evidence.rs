@@ -1,5 +1,5 @@
-//! `defib evidence`: the evidence of an incident: logs that were saved before an action, snapshots of etcd, and the
-//! flight recording.
+//! `defib evidence`: the evidence of an incident: logs that were saved before an action, the lines that the machines
+//! sent, snapshots of etcd, and the flight recording.
 
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::execute::{EVIDENCE, stem};
 use crate::file;
 use crate::journal::recording;
+use crate::logs::{Folder, Log};
 use crate::past::Past;
 use crate::wall;
 
@@ -45,6 +46,9 @@ struct Kept {
     at_ms: i64,
     file: PathBuf,
     bytes: u64,
+    /// Of [`What::Received`], whose `file` is a folder.
+    #[serde(skip)]
+    received: Option<Log>,
 }
 
 /// The content of a file.
@@ -53,6 +57,8 @@ struct Kept {
 enum What {
     /// A machine's logs from before an action.
     Logs,
+    /// The lines that a machine sent around the incident.
+    Received,
     /// etcd's data.
     Snapshot,
     /// The input of defib's decisions.
@@ -85,10 +91,11 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
         out(&format!("    {}", one.file.display()));
     }
     let of = |what: What| kept.iter().filter(move |one| one.what == what);
+    let logs = || of(What::Logs).chain(of(What::Received));
     if typed.full {
-        return of(What::Logs).map(print).max().unwrap_or(Exit::Well);
+        return logs().map(print).max().unwrap_or(Exit::Well);
     }
-    if of(What::Logs).next().is_some() {
+    if logs().next().is_some() {
         out(&format!("NEXT  {defib} evidence {id} --full | less"));
     }
     for one in of(What::Recording) {
@@ -102,6 +109,7 @@ impl Kept {
     fn line(&self) -> String {
         let what = match self.what {
             What::Logs => "logs",
+            What::Received => "received log lines",
             What::Snapshot => "snapshot of etcd",
             What::Recording => "flight recording",
         };
@@ -112,11 +120,18 @@ impl Kept {
 }
 
 fn print(one: &Kept) -> Exit {
-    match file::read(&one.file, PRINTED_MAX) {
-        Ok(bytes) => {
-            out(&format!("\n{}", String::from_utf8_lossy(&bytes)));
-            Exit::Well
+    let printed = match &one.received {
+        Some(log) => {
+            out(&format!("\n== lines that {} sent", one.node.as_deref().unwrap_or_default()));
+            log.lines().try_for_each(|line| line.map(|line| out(&line.to_string()))).map_err(|error| error.to_string())
         }
+        None => {
+            let bytes = file::read(&one.file, PRINTED_MAX).map_err(|error| error.to_string());
+            bytes.map(|bytes| out(&format!("\n{}", String::from_utf8_lossy(&bytes))))
+        }
+    };
+    match printed {
+        Ok(()) => Exit::Well,
         Err(error) => {
             error_line(&format!("defib: cannot read {}: {error}", one.file.display()));
             Exit::CannotTell
@@ -124,14 +139,14 @@ fn print(one: &Kept) -> Exit {
     }
 }
 
-/// The existing files of the incident's actions, and its recording.
+/// The existing files of the incident's actions, the lines that were kept with it, and its recording.
 fn kept(found: &Found, journal: &Path) -> Vec<Kept> {
     let entries = std::fs::read_dir(journal.join(EVIDENCE)).into_iter().flatten().flatten();
     let files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     let mut kept: Vec<Kept> = Vec::new();
     let about = |what, node: Option<&str>, at_ms, file: &Path| {
         let bytes = file.metadata().ok()?.len();
-        Some(Kept { what, node: node.map(str::to_owned), at_ms, file: file.to_owned(), bytes })
+        Some(Kept { what, node: node.map(str::to_owned), at_ms, file: file.to_owned(), bytes, received: None })
     };
     let past = Past::of(&found.rows);
     let runs = past.cluster(&found.cluster).runs.iter();
@@ -143,6 +158,10 @@ fn kept(found: &Found, journal: &Path) -> Vec<Kept> {
                 kept.extend(about(what, Some(&run.decided.1.node), row.at_ms, file));
             }
         }
+    }
+    for (node, log) in Folder::beside(journal).kept(&found.cluster, &found.id).unwrap_or_default() {
+        let one = about(What::Received, Some(&node), found.opened_ms, log.as_ref());
+        kept.extend(one.map(|one| Kept { bytes: log.bytes().unwrap_or(0), received: Some(log), ..one }));
     }
     let recording = recording::of_incident(journal, &found.cluster, &found.id, UnixMs(found.opened_ms));
     kept.extend(recording.and_then(|file| about(What::Recording, None, found.opened_ms, &file)));

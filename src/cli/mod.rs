@@ -12,6 +12,7 @@ mod explain;
 mod history;
 mod incident;
 mod init;
+mod logs;
 mod notify;
 mod playbook;
 mod recover;
@@ -131,7 +132,8 @@ enum Command {
     /// Load the changed configuration into the running daemon
     ///
     /// defib takes the whole file, or shows every mistake with its line and goes on as it was. Limits, pauses, stops
-    /// and the ages of findings stay. `journal`, `listen`, `metrics`, `metrics-listen` and `names` need a restart.
+    /// and the ages of findings stay. `journal`, `listen`, `logs`, `metrics`, `metrics-listen` and `names` need a
+    /// restart.
     Reload(command::Reload),
     /// Let defib act again after it stopped itself (`explain` shows why), or after its journal was lost
     Ack(command::Ack),
@@ -148,6 +150,10 @@ enum Command {
     Report(report::Typed),
     /// Show which logs and recordings were kept of an incident
     Evidence(evidence::Typed),
+    /// Show the log lines that a machine has sent to defib, and when the last one came
+    ///
+    /// It needs `logs` in the configuration, and no daemon. Anybody on the network can send a line.
+    Logs(logs::Typed),
     /// List, show and check playbooks
     Playbook(playbook::Typed),
     /// Check a configuration, or print its schema
@@ -252,6 +258,7 @@ fn command(typed: Typed) -> Exit {
             beside(file, |config, playbooks| report::main(&typed_report, &config, &playbooks))
         }
         Command::Evidence(typed_evidence) => beside(file, |config, _| evidence::main(&typed_evidence, &config)),
+        Command::Logs(typed_logs) => beside(file, |config, _| logs::main(&typed_logs, &config)),
         Command::History(typed_history) => beside(file, |config, _| history::main(&typed_history, &config)),
     }
 }

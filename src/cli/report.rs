@@ -13,7 +13,7 @@ use crate::clock::Clock;
 use crate::compose;
 use crate::config::Config;
 use crate::journal::{alive, holder};
-use crate::report::postmortem::{Source, made, markdown};
+use crate::report::postmortem::{Source, logged, made, markdown};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -57,7 +57,8 @@ pub(super) fn main(typed: &Typed, config: &Config, playbooks: &[Playbook]) -> Ex
         harmless: &harmless,
     });
     // This always exists: the incident was found through its own row.
-    let Some(report) = made else { return Exit::CannotTell };
+    let Some(mut report) = made else { return Exit::CannotTell };
+    report.logged = logged(&config.journal, &report);
     if typed.output == Output::Json {
         return out_json(&report);
     }

@@ -9,5 +9,6 @@ pub mod execute;
 pub mod hypervisor;
 pub mod keys;
 pub mod lifeline;
+pub mod logs;
 pub mod observe;
 pub mod snapshot;

@@ -33,8 +33,8 @@ pub(super) struct Whole<'a> {
     pub(super) folder: &'a Path,
     pub(super) thresholds: &'a Thresholds,
     pub(super) hypervisors: &'a Named,
-    /// Logs are received.
-    pub(super) logs: bool,
+    /// The journal's folder, if logs are received.
+    pub(super) logs: Option<&'a Path>,
 }
 
 /// A cluster, as far as it could be read, and the places of its parts.
@@ -103,7 +103,7 @@ pub(super) fn read(walk: &Walk<'_>, node: &yaml::Node, whole: &Whole<'_>) -> Opt
             thresholds,
             snapshots,
             lifeline,
-            logs,
+            logs: logs.map(Path::to_owned),
             owner: line(walk, &map, "owner"),
             runbook: line(walk, &map, "runbook"),
         },

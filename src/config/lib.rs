@@ -117,8 +117,8 @@ pub struct Cluster {
     pub snapshots: Option<Schedule>,
     /// The API fallback; none: there is none.
     pub lifeline: Option<Lifeline>,
-    /// defib receives the logs of its machines.
-    pub logs: bool,
+    /// The journal's folder, in which defib keeps the logs of its machines; none: it receives none.
+    pub logs: Option<PathBuf>,
     /// Where Cluster API keeps its objects; none: Cluster API does not manage it.
     pub cluster_api: Option<ClusterApi>,
     /// Whom to call when it fails.

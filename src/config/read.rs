@@ -139,7 +139,7 @@ fn document(walk: &Walk<'_>, file: &Path, watches: bool) -> Option<(Config, Vec<
     let mut own: Vec<_> = listen.into_iter().chain(metrics_listen.iter().map(|one| one.address)).collect();
     let logs = map.get("logs").and_then(|node| logs::read(walk, node, &own));
     own.extend(logs.map(|logs| logs.listen));
-    let whole = Whole { folder, thresholds: &usual, hypervisors: &hypervisors, logs: logs.is_some() };
+    let whole = Whole { folder, thresholds: &usual, hypervisors: &hypervisors, logs: logs.map(|_| &*journal) };
     let named = if watches { walk.required(&map, "clusters") } else { map.get("clusters") };
     let read = named.map_or_else(Vec::new, |node| clusters(walk, node, &whole));
     across(walk, &read, &canaries, &own);

@@ -33,7 +33,7 @@ impl Cluster {
             Needs::EtcdMetrics => self.etcd_metrics.is_some(),
             Needs::Snapshots => self.snapshots.is_some(),
             Needs::Hypervisor => self.hypervisor.is_some(),
-            Needs::Logs => self.logs,
+            Needs::Logs => self.logs.is_some() && self.talos.is_some(),
             Needs::ClusterApi => self.cluster_api.is_some(),
         }
     }

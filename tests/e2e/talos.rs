@@ -1,5 +1,6 @@
 //! defib beside three control planes of real Talos: its own machined, apid, containerd, etcd, kubelet and VIP.
 
+use std::path::Path;
 use std::time::Duration;
 
 use defib_lab::{Fault, Node, Part, status};
@@ -12,10 +13,15 @@ use crate::{playbooks, printed, wire};
 const WITHIN: Duration = Duration::from_secs(240);
 /// Calls to one healthy node in a minute.
 const CALLS_MAX: usize = 20;
+/// The change of a configuration with which defib receives logs, at every address of its host.
+const RECEIVES: (&str, &str) = ("\nclusters:", "\nlogs: { listen: \"0.0.0.0:6050\" }\nclusters:");
 
 pub(crate) fn real_nodes(stage: &Stage) {
     let layers = [("machine", "✓ ok"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
-    let mut daemon = stays_healthy(stage, &stage.config("real-talos", &[]), layers);
+    let config = stage.config("real-talos", &[RECEIVES]);
+    apply_the_patch_for_logs(stage, &config);
+    let mut daemon = stays_healthy(stage, &config, layers);
+    logs_arrive(stage, &config);
     // On a busy machine a health check fails now and then, and defib rightly asks more for a while.
     await_that("a node had a minute of few calls", WITHIN, || {
         Node::ALL.into_iter().filter_map(|node| fewest_calls(stage, node)).any(|calls| calls <= CALLS_MAX)
@@ -30,6 +36,37 @@ pub(crate) fn real_nodes(stage: &Stage) {
     wire::a_watch_reports_a_dead_container(stage);
     vip_leaves_a_dead_api_server(stage);
     playbooks::started_by_talosconfig_alone(stage);
+}
+
+fn said(stage: &Stage, config: &Config, arguments: &[&str]) -> String {
+    String::from_utf8(stage.run(config, arguments).stdout).unwrap()
+}
+
+/// Types the command that `defib audit` prints into a shell, with the administrator's talosconfig.
+fn apply_the_patch_for_logs(stage: &Stage, config: &Config) {
+    let (audit, layout) = (said(stage, config, &["audit"]), stage.lab.layout());
+    let line = audit.lines().find(|line| line.contains("KmsgLogConfig")).unwrap_or_else(|| panic!("{audit}"));
+    let mut shell = stage.lab.command_in_ops(Path::new("/bin/bash")).unwrap();
+    shell.args(["-c", &format!("{line} --context admin")]);
+    shell.env("PATH", format!("{}:/usr/bin:/bin", layout.program("").display()));
+    let ran = shell.env("TALOSCONFIG", layout.talosconfig()).env("HOME", layout.run()).output().unwrap();
+    assert!(ran.status.success(), "{line}: {}", String::from_utf8_lossy(&ran.stderr));
+}
+
+/// In containers, the kernel's log is the host's. Each node still sends it itself.
+fn logs_arrive(stage: &Stage, config: &Config) {
+    for node in Node::ALL {
+        for service in ["kernel", "kubelet", "etcd"] {
+            await_that(&format!("a line of {service} came from {}", node.name()), WITHIN, || {
+                let lines =
+                    said(stage, config, &["logs", node.name(), "--since", "1h", "--grep", service, "-o", "json"]);
+                lines.contains(&format!("\"service\":\"{service}\""))
+            });
+        }
+    }
+    let senders = said(stage, config, &["logs"]);
+    assert!(!senders.contains("(unknown)"), "{senders}");
+    assert!(!said(stage, config, &["audit"]).contains("logs-not-shipped"));
 }
 
 /// The fewest calls of defib within any whole minute, by Talos's own log.
@@ -54,7 +91,7 @@ fn holder(stage: &Stage) -> Option<Node> {
 /// Talos's election does not look at the API server: while that of the holder is in back-off, nobody reaches the API,
 /// although two others are ready. defib has the holder give the VIP up, and changes nothing else.
 fn vip_leaves_a_dead_api_server(stage: &Stage) {
-    let acts = [("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [release-vip]")];
+    let acts = [("mode: observe", "mode: act"), ("arm: [restart-kubelet]", "arm: [release-vip]"), RECEIVES];
     let config = stage.config("release-vip", &acts);
     let mut daemon = stage.daemon(&config);
     await_that("the daemon watches", WITHIN, || !daemon.records("start").is_empty());
@@ -75,6 +112,12 @@ fn vip_leaves_a_dead_api_server(stage: &Stage) {
     assert_eq!((&decision.json["playbook"], &decision.json["node"]), (&"release-vip".into(), &first.name().into()));
     assert_eq!(daemon.intents(), 1);
     assert!(daemon.terminate().success());
+    let report = said(stage, &config, &["report"]);
+    let logged = report.split_once("## What the machines logged").map_or("", |(_, rest)| rest);
+    assert!(logged.contains(&format!("- {}: defib kept", first.name())) && logged.contains(" `["), "{report}");
+    let evidence = said(stage, &config, &["evidence", "--full"]);
+    let sent = evidence.split_once(&format!("== lines that {} sent", first.name())).map_or("", |(_, rest)| rest);
+    assert!(sent.contains("restarting failed container=kube-apiserver"), "{evidence}");
     all_ready(stage);
 }
 

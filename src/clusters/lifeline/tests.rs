@@ -74,7 +74,7 @@ impl Scene {
             maintenance: Vec::new(),
             thresholds: defib_engine::threshold::Thresholds::default(),
             lifeline: Some(Lifeline { listen: Some(address), connections, kubeconfig: None }),
-            logs: false,
+            logs: None,
             cluster_api: None,
             owner: None,
             runbook: None,

@@ -170,7 +170,7 @@ fn cluster(
         maintenance: Vec::new(),
         thresholds: defib_engine::threshold::Thresholds::default(),
         lifeline: None,
-        logs: false,
+        logs: None,
         cluster_api: None,
         owner: None,
         runbook: None,

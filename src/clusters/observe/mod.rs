@@ -101,6 +101,7 @@ enum Client {
     Metrics(Arc<Exposition>),
     Own(Own),
     Snapshots(Arc<SnapshotFolder>),
+    Logs(Arc<poll::logs::Received>),
     /// Of the cluster with this name.
     SafetyNets(String),
     Canary(SocketAddr),
@@ -287,7 +288,7 @@ fn client(cluster: &ClusterClients, target: &Target, spec: &ProbeSpec) -> Option
         Needs::ClusterApi => {
             Some(Client::ClusterApi(cluster.cluster_api.clone()?, target.node()?.clone(), address(config, target)?))
         }
-        Needs::Logs => None,
+        Needs::Logs => Some(Client::Logs(Arc::new(poll::logs::Received::of(config)?))),
     }
 }
 
@@ -344,6 +345,7 @@ impl Client {
             Client::Metrics(client) => poll::etcd_metrics::poll(client, kind, deadline).await,
             Client::Own(own) => poll::credentials::poll(own, kind, deadline).await,
             Client::Snapshots(snapshots) => poll::snapshots::poll(snapshots, kind, deadline).await,
+            Client::Logs(received) => poll::logs::poll(received, kind, deadline).await,
             Client::SafetyNets(cluster) => Seen::Healthy(Facts::SafetyNets(nets::of(cluster))),
             Client::Canary(address) => poll::canary::poll(address, kind, deadline).await,
             Client::Certificates(servers) => poll::certificates::poll(servers, kind, deadline).await,

@@ -29,7 +29,7 @@ pub(super) fn cluster(world: &World, apiserver: u16) -> Cluster {
         maintenance: Vec::new(),
         thresholds: defib_engine::threshold::Thresholds::default(),
         lifeline: None,
-        logs: false,
+        logs: None,
         cluster_api: None,
         owner: None,
         runbook: None,

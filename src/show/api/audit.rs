@@ -3,6 +3,9 @@
 //! A command changes only the running system. A tool such as Terraform that manages the same value needs the change,
 //! too.
 
+use std::net::SocketAddr;
+
+use defib_config::Node;
 use defib_engine::finding::{Class, FindingKey, Layer};
 use defib_engine::status::Status;
 use serde::Serialize;
@@ -23,6 +26,9 @@ pub struct Advice {
     pub evidence: Vec<String>,
     /// What a person can do, with the commands.
     pub next: Vec<String>,
+    /// The command that makes the change, if it is too long for a sentence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
     /// The same change in tools that manage the value, such as Terraform.
     pub written_as: Vec<Written>,
 }
@@ -97,6 +103,7 @@ pub(crate) fn audit(about: About<'_>, status: &Status) -> Vec<Advice> {
             title: title(&keys),
             evidence,
             next,
+            command: None,
             written_as: WRITTEN
                 .iter()
                 .filter(|(name, _)| *name == finding)
@@ -106,6 +113,40 @@ pub(crate) fn audit(about: About<'_>, status: &Status) -> Vec<Advice> {
         }
     };
     by_finding.into_iter().map(advice).collect()
+}
+
+const NOT_SHIPPED: &str = "logs-not-shipped";
+
+/// Puts the patch for Talos into the advice: for the nodes that have fallen silent, and for those of which defib has no
+/// line (`has_lines`). `to`: where the nodes reach defib's receiver.
+pub fn ship_logs(advice: &mut Vec<Advice>, nodes: &[Node], has_lines: impl Fn(&Node) -> bool, to: SocketAddr) {
+    let open = advice.extract_if(.., |one| one.finding == NOT_SHIPPED).next();
+    let is_silent = |node: &Node| open.as_ref().is_some_and(|open| open.nodes.contains(&node.name));
+    let nodes: Vec<&Node> = nodes.iter().filter(|node| is_silent(node) || !has_lines(node)).collect();
+    let Some(rule) = defib_engine::diagnosis::rule(NOT_SHIPPED).filter(|_| !nodes.is_empty()) else { return };
+    let addresses = nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
+    let services =
+        format!("'{{machine: {{logging: {{destinations: [{{endpoint: \"tcp://{to}/\", format: json_lines}}]}}}}}}'");
+    let kernel = format!("'{{apiVersion: v1alpha1, kind: KmsgLogConfig, name: defib, url: \"tcp://{to}/\"}}'");
+    let command = ["talosctl", "-n", &addresses, "patch mc --mode no-reboot -p", &services, "-p", &kernel].join(" ");
+    let mut next = Vec::new();
+    if to.ip().is_loopback() && nodes.iter().any(|node| !node.address.is_loopback()) {
+        next.push(format!("The nodes cannot reach {to}. First set `logs.listen` to an address that they reach."));
+    }
+    next.extend([
+        format!("Open {to} to the nodes. If they have the patch already, see who sends lines: `defib logs`."),
+        "If the nodes also send logs to another place, write udp:// for tcp://. Otherwise those logs wait while defib's host is off.".to_owned(),
+        "Apply this patch once, with your admin talosconfig. It needs no reboot:".to_owned(),
+    ]);
+    advice.push(Advice {
+        finding: NOT_SHIPPED,
+        nodes: nodes.iter().map(|node| node.name.clone()).collect(),
+        title: rule.titled(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
+        evidence: open.map_or_else(|| vec!["defib has no log line from there".to_owned()], |open| open.evidence),
+        next,
+        command: Some(command),
+        written_as: Vec::new(),
+    });
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ mod state;
 mod watched;
 
 pub use answer::{Answer, Offer, Said, offered};
-pub use audit::{Advice, Written};
+pub use audit::{Advice, Written, ship_logs};
 pub use blocked::{aside, blockers, distance, shown};
 pub(crate) use cell::Cell;
 pub use check::check;

@@ -37,6 +37,9 @@ pub struct Postmortem {
     pub before: Vec<Statement>,
     /// What happened, the oldest first.
     pub timeline: Vec<Statement>,
+    /// What the machines logged. These lines are not in the journal, so they name no rows.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub logged: Vec<Statement>,
     /// What defib did, and whether it helped.
     pub done: Vec<Statement>,
     /// What defib did not do, and why.

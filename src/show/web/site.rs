@@ -6,6 +6,7 @@
 //! | `/` | all clusters; with a single cluster, its page |
 //! | `/findings#NAME` | what each finding means, and what a person can do: alerts link to it |
 //! | `/clusters/NAME?window=15m` | one cluster |
+//! | `/clusters/NAME/logs/NODE?grep=oom` | the newest lines that a node has sent |
 //! | `/api/v1/…` | the API's GETs, see `api`; its events and commands are served only over the socket |
 //! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `events` |
 //! | `/assets/…` | the style sheet, the script, the icons, see `assets` |
@@ -129,6 +130,9 @@ impl Site {
             }
             ["", "assets", _] => assets::at(path).unwrap_or_else(|| self.missing()),
             ["", "clusters", name, "recover"] => self.review(&plain(name), query, headers).await,
+            ["", "clusters", name, "logs", node] => {
+                self.logs(plain(name), plain(node), query.get("grep").to_owned()).await
+            }
             ["", "clusters", name] => {
                 let (site, name) = (Arc::clone(self), plain(name));
                 let (window, said) = (Window::named(query.get("window")), query.get("said").to_owned());
@@ -194,6 +198,17 @@ impl Site {
             Some(page) => html(StatusCode::OK, page),
             None => self.missing(),
         }
+    }
+
+    /// The page with a node's log lines.
+    async fn logs(self: &Arc<Self>, cluster: String, node: String, grep: String) -> Answer {
+        let site = Arc::clone(self);
+        let page = move || {
+            let settled = site.hub.settled();
+            let watched = settled.watched.iter().find(|watched| watched.name == cluster)?;
+            page::logs::page(&site.journal, (watched, &node), &grep, (&site.tabs(), site.age()))
+        };
+        self.workers.run(page).await.flatten().map_or_else(|| self.missing(), |page| html(StatusCode::OK, page))
     }
 
     /// The current content of an open page; none if there is no such cluster.

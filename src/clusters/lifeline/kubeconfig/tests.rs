@@ -65,7 +65,7 @@ impl Desk {
             maintenance: Vec::new(),
             thresholds: defib_engine::threshold::Thresholds::default(),
             lifeline: Some(Lifeline { listen: None, connections: 1, kubeconfig: Some(kubeconfig) }),
-            logs: false,
+            logs: None,
             cluster_api: None,
             owner: None,
             runbook: None,

@@ -10,6 +10,7 @@ pub mod certificates;
 pub mod credentials;
 pub mod etcd;
 pub mod etcd_metrics;
+pub mod logs;
 pub mod port;
 pub mod snapshots;
 pub mod talos;

@@ -19,12 +19,13 @@ pub fn markdown(report: &Postmortem, defib: &str) -> Vec<String> {
     }
     let list = |all: &[Statement]| -> Vec<String> { all.iter().flat_map(|one| bullet(one, report, defib)).collect() };
     lines.extend(list(&report.summary));
-    let sections: [(&str, &[Statement]); 9] = [
+    let sections: [(&str, &[Statement]); _] = [
         ("Impact", &report.impact),
         ("Cause", &report.cause),
         ("What came of what", &report.chain),
         ("The hour before", &report.before),
         ("Timeline (UTC)", &report.timeline),
+        ("What the machines logged", &report.logged),
         ("What defib did", &report.done),
         ("What defib did not do, and why", &report.not_done),
         ("What this report does not know", &report.gaps),
@@ -47,7 +48,8 @@ fn bullet(one: &Statement, report: &Postmortem, defib: &str) -> Vec<String> {
     let at = one.at_ms.map_or_else(String::new, |ms| format!("{} ", moment(ms, report.began_ms)));
     let rows: Vec<String> = one.rows.iter().map(|seq| format!("#{seq}")).collect();
     let text = escaped(&typed(&one.text, defib));
-    item(&format!("{at}{text} [{}]", rows.join(", ")), indent)
+    let rows = if rows.is_empty() { String::new() } else { format!(" [{}]", rows.join(", ")) };
+    item(&format!("{at}{text}{rows}"), indent)
 }
 
 /// An item of a list, in which no line begins a heading, another list, a quote, a rule or a block of code.

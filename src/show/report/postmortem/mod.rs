@@ -6,6 +6,7 @@
 
 mod actions;
 mod changes;
+mod logs;
 mod markdown;
 mod stretches;
 mod to_do;
@@ -28,6 +29,7 @@ use super::timeline::{Sentence, Timeline};
 use crate::api::{self, About, Frame, Level, Named, Postmortem, State, Statement, grouped};
 use crate::past::{self, Cluster, Past, Raised};
 use actions::Ran;
+pub use logs::logged;
 pub use markdown::markdown;
 use stretches::{Outage, Stretch};
 use words::{counted, lasted, moment};
@@ -112,6 +114,7 @@ pub fn made(source: Source<'_>) -> Option<Postmortem> {
         chain: story.chain(),
         before: story.before(),
         timeline: story.timeline(&stretches, &outages),
+        logged: Vec::new(),
         done: actions::done(&runs, source.incident, story.rows),
         not_done: actions::blocked(story.end, (story.began_ms, story.until_ms()), source.harmless),
         to_do,

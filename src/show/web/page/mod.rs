@@ -13,6 +13,7 @@ mod frame;
 mod grid;
 mod headline;
 mod limits;
+pub(super) mod logs;
 mod now;
 mod overview;
 mod restoration;
