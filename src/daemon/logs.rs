@@ -12,6 +12,7 @@ use super::thread::Thread;
 use crate::config::{Cluster, Config};
 use crate::hub::Hub;
 use crate::logs::{Folder, Incident, Keeper, Receiver, Senders};
+use crate::observe::worker_addresses;
 
 /// How often the addresses and the open incidents are looked up.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -54,6 +55,11 @@ async fn follow(loaded: watch::Receiver<Arc<Loaded>>, hub: &Hub, senders: &Sende
 fn tell(senders: &Senders, config: &Config, hub: &Hub) {
     let nodes = config.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)));
     senders.configured(nodes.map(|(cluster, node)| (cluster.name.clone(), node.name.clone(), node.address)));
+    let workers = |cluster: &Cluster| {
+        let name = cluster.name.clone();
+        worker_addresses(&name).into_iter().map(move |(node, address)| (name.clone(), node, address))
+    };
+    senders.found(config.clusters.iter().flat_map(workers));
     let holder = |cluster: &Cluster| {
         Some((cluster.name.clone(), hub.latest(&cluster.name).1?.vip_holder.clone()?, cluster.vip?.ip()))
     };

@@ -65,6 +65,9 @@ impl Model {
                 }
                 _ => silent(Stage::Connect),
             },
+            Target::Own(_) if kind == ProbeKind::Workers => {
+                (Duration::ZERO, Seen::Healthy(Facts::Workers(self.workers())))
+            }
             Target::Own(_) => (Duration::ZERO, Seen::Healthy(kind.empty_facts())),
         }
     }

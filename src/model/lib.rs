@@ -15,6 +15,7 @@ mod memory;
 pub mod node;
 pub mod story;
 pub mod vip;
+mod workers;
 pub mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +61,7 @@ pub struct Model {
     pub writes_refused: bool,
     /// When each node last renewed its lease, workers included.
     leases: BTreeMap<NodeName, Tick>,
+    flapper: workers::Flapper,
     /// defib reaches nothing at all, not even a network check address.
     pub isolated: bool,
     /// Kubelets probe their API servers, as kubeadm's and Talos 1.14's do.
@@ -88,6 +90,7 @@ impl Model {
             astray: BTreeMap::new(),
             writes_refused: false,
             leases: BTreeMap::new(),
+            flapper: workers::Flapper::default(),
             isolated: false,
             liveness_probes: true,
             lottery: Lottery::new(seed),
@@ -133,6 +136,7 @@ impl Model {
                 }
             }
             self.renew_leases();
+            self.advance_workers();
             self.vip.advance(&self.nodes, &self.etcd, &mut self.lottery, now);
         }
     }

@@ -148,7 +148,7 @@ fn incident_b() -> Story {
             cue(900, false, small, EVERYWHERE, "a person gives the machines 5 GiB"),
         ],
         counted_from: 1,
-        named: &["machine-memory-short", "apiserver-oom-killed", "apiserver-crash-looping"],
+        named: &["machine-memory-short", "apiserver-oom-killed", "apiserver-crash-looping", "nodes-flapping"],
         preventable: true,
     }
 }

@@ -24,12 +24,11 @@ pub(crate) fn rules(written: &str) -> Result<String, String> {
     Ok(text)
 }
 
-/// It opens incidents or explains them, and some configuration gives defib what it reads.
+/// It opens incidents or explains them.
 fn can_be_a_root(rule: &Rule) -> bool {
     let explains = |other: &&Rule| other.class.hurts() && diagnosis::map::link(rule, other).is_some();
     let through = |other: &&Rule| diagnosis::map::link(rule, other).is_some() && can_be_a_root(other);
-    let seen = rule.reads.iter().all(|kind| kind.spec().needs.can_be_configured());
-    seen && (rule.class.hurts() || diagnosis::ALL.iter().any(explains) || diagnosis::ALL.iter().any(through))
+    rule.class.hurts() || diagnosis::ALL.iter().any(explains) || diagnosis::ALL.iter().any(through)
 }
 
 fn alert(text: &mut String, rule: &Rule) {

@@ -35,7 +35,7 @@ pub(crate) fn write(page: &mut String) {
     page.push_str("\n## Every link\n\nThe findings that can explain each finding. While defib is cut off, `observer-isolated` explains them, too.\n");
     for rule in rules() {
         let _ = write!(page, "\n### {}\n\n", rule.name);
-        let causes = || map::causes(rule).filter(|(cause, _)| cause.can_open() && cause.part != map::Part::Sight);
+        let causes = || map::causes(rule).filter(|(cause, _)| cause.part != map::Part::Sight);
         for link in [Link::Always, Link::IfFirst, Link::IfFresh] {
             let such = names(causes().filter(|(_, how)| *how == link).map(|(cause, _)| cause));
             if !such.is_empty() {
@@ -49,7 +49,7 @@ pub(crate) fn write(page: &mut String) {
 }
 
 fn rules() -> impl Iterator<Item = &'static Rule> {
-    diagnosis::ALL.iter().copied().filter(|rule| rule.can_open())
+    diagnosis::ALL.iter().copied()
 }
 
 fn names(rules: impl Iterator<Item = &'static Rule>) -> String {

@@ -37,7 +37,7 @@ fn page(title: &str, write: impl FnOnce(&mut String)) -> String {
 
 fn findings(page: &mut String) {
     page.push_str("\nA finding is a condition that defib looks for. It opens when the condition has lasted for *opens after*, and closes when the condition has been gone for *closes after*. If defib cannot tell, the finding neither opens nor closes.\n\nYou can change each threshold and delay under `thresholds:` in `defib.yaml`, for all clusters or for one cluster:\n\n    thresholds:\n      etcd-slow-disk: { fsync-from: 50ms, opens-after: 2m }\n");
-    for rule in diagnosis::ALL.iter().filter(|rule| rule.can_open()) {
+    for rule in diagnosis::ALL {
         let Rule { name, meaning, title, next, class, scope, .. } = rule;
         let about = |text: &str| Place::default().fill(text);
         let _ = write!(page, "\n## {name}\n\n{} {}\n\n", about(&sentence(title)), sentence(meaning));
@@ -60,9 +60,6 @@ fn findings(page: &mut String) {
         row(page, "judged", scope);
         row(page, "reads", &list(rule.reads.iter().map(|kind| kind.name().to_owned())));
         row(page, "part", &format!("{} ([possible causes](causes.md#{name}))", rule.part.spec().name));
-        if !rule.reads.is_empty() && rule.reads.iter().all(|kind| !kind.spec().needs.can_be_configured()) {
-            row(page, "not usable yet", "no configuration gives defib these probes, so a threshold has no effect");
-        }
         row(page, "opens after", &time(rule.timing.open_after));
         row(page, "closes after", &time(rule.timing.close_after));
         for one in rule.thresholds {
@@ -78,7 +75,7 @@ fn findings(page: &mut String) {
 
 fn probes(page: &mut String) {
     page.push_str("\nA probe asks one target over one path. An answer older than *valid for* counts as unknown. While [watches](../talos.md) report no change, an answer stays valid, and defib asks only as often as *if unchanged* says.\n\n| probe | what it checks | every | if unchanged | deadline | valid for |\n|---|---|---|---|---|---|\n");
-    for spec in PROBES.iter().filter(|spec| spec.needs.can_be_configured()) {
+    for spec in PROBES {
         let (every, deadline, max_age) = (time(spec.every), time(spec.deadline), time(spec.kind.max_age()));
         let unchanged = spec.kind.watched_for().map(time).unwrap_or_default();
         let _ = writeln!(

@@ -328,12 +328,7 @@ impl Connection {
     }
 
     /// The same in this format.
-    pub(super) async fn get_as(
-        &mut self,
-        path: &str,
-        accept: &'static str,
-        until: Instant,
-    ) -> Result<Answer, Trouble> {
+    pub(super) async fn get_as(&mut self, path: &str, accept: &'static str, until: Instant) -> Result<Answer, Trouble> {
         let mut request = hyper::Request::get(path)
             .header(HOST, self.host.clone())
             .header(USER_AGENT, HeaderValue::from_static(concat!("defib/", env!("CARGO_PKG_VERSION"))))

@@ -48,6 +48,7 @@ use self::patience::{Deadlines, Patience};
 use self::starting::Starting;
 use self::watched::Watched;
 use self::workers::Workers;
+pub use self::workers::addresses as worker_addresses;
 use crate::client::cluster_api::Management;
 use crate::client::etcd::Member;
 use crate::client::etcd::workloads::Inventory;
@@ -180,12 +181,6 @@ impl Observer {
         })
     }
 
-    /// The workers of a cluster whose address is known, by name.
-    #[must_use]
-    pub fn workers(&self, cluster: &str) -> Vec<(String, IpAddr)> {
-        self.workers.get(cluster).map_or_else(Vec::new, |workers| workers.addresses())
-    }
-
     /// The clock that stamps observations.
     #[must_use]
     pub fn clock(&self) -> Clock {
@@ -260,7 +255,7 @@ fn client(cluster: &ClusterClients, target: &Target, spec: &ProbeSpec) -> Option
         }
         Needs::Etcd => etcd(),
         Needs::EtcdOrTalos => etcd().or_else(talos),
-        Needs::KubernetesOrEtcd => Some(Client::Workers(Arc::new(Workers::new(cluster)))),
+        Needs::KubernetesOrEtcd => Some(Client::Workers(Workers::new(cluster))),
         Needs::EtcdMetrics => Some(Client::Metrics(Arc::clone(node?.metrics.as_ref()?))),
         Needs::Kubernetes if spec.speaks_for == SpeaksFor::Vip => Some(Client::Vip(Arc::clone(cluster.vip.as_ref()?))),
         Needs::Kubernetes => Some(Client::Apiserver(Arc::clone(node?.apiserver.as_ref()?))),

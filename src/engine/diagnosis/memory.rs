@@ -48,7 +48,7 @@ impl<'a> Advice<'a> {
     }
 
     /// `3 GiB → 5 GiB: API server 1.5, etcd 0.4, others 0.9`.
-    fn figures(&self) -> String {
+    pub(crate) fn figures(&self) -> String {
         let in_gib = self.has_bytes >= IN_GIB_FROM;
         let change = format!("{} → {}", size(self.has_bytes, in_gib), size(self.needs_bytes, in_gib));
         let Some(kill) = self.kill else { return change };
@@ -182,7 +182,7 @@ pub fn chosen(kill: &OomKill) -> String {
 }
 
 /// A process as people call it. A process chooses its own name, so the name must not look like a part of a command.
-fn called(process: &str) -> String {
+pub(crate) fn called(process: &str) -> String {
     let plain = |letter: char| if letter.is_ascii_alphanumeric() || "-_./: ".contains(letter) { letter } else { '?' };
     match process {
         APISERVER => "API server".to_owned(),

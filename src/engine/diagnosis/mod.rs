@@ -20,7 +20,7 @@ mod workers;
 pub use map::{Ill, Part};
 pub use place::Place;
 pub use rule::{Impact, Rule, Tag};
-pub use workers::first as worker_of;
+pub use workers::values as of_workers;
 
 /// Every rule, from the lowest layer up. Within one [`Part`], a finding can explain those that stand behind it.
 pub static ALL: &[&Rule] = &[

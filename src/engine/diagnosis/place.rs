@@ -70,8 +70,15 @@ pub(crate) const VOTER_HOST: Named = Named { written: "{voter-host}", unknown: "
 pub(crate) const FREE_HOST: Named = Named { written: "{free-host}", unknown: "HOST" };
 /// The host on which defib runs.
 pub(crate) const DEFIB_HOST: Named = Named { written: "{defib-host}", unknown: "the host" };
+/// The worst worker of a finding about workers: its name, its address and its virtual machine.
+pub(crate) const WORKER: Named = Named { written: "{worker}", unknown: "the worker" };
+pub(crate) const WORKER_ADDRESS: Named = Named { written: "{worker-address}", unknown: "ADDRESS" };
+pub(crate) const WORKER_VM: Named = Named { written: "{worker-vm}", unknown: "VMID" };
 
 const NAMED: &[Named] = &[
+    WORKER,
+    WORKER_ADDRESS,
+    WORKER_VM,
     MEMORY_FIGURES,
     MIB,
     REQUEST,

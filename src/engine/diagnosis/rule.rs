@@ -106,12 +106,6 @@ impl Rule {
         if talos || self.without_talos.is_empty() { self.next } else { self.without_talos }
     }
 
-    /// This version can be configured to give everything that the rule reads.
-    #[must_use]
-    pub fn can_open(&self) -> bool {
-        self.reads.iter().all(|kind| kind.spec().needs.can_be_configured())
-    }
-
     /// Its steps for people contain numbers of virtual machines.
     #[must_use]
     pub fn needs_machines(&self) -> bool {

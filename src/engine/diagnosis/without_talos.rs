@@ -30,7 +30,7 @@ mod tests {
         let foreign = |step: &&str| ["talosctl", "Talos", "defib recover"].iter().any(|word| step.contains(word));
         let opens = |rule: &&&Rule| {
             let needs = rule.reads.iter().map(|kind| kind.spec().needs);
-            needs.into_iter().any(|needs| needs != Needs::Talos && needs.can_be_configured())
+            needs.into_iter().any(|needs| !matches!(needs, Needs::Talos | Needs::Logs))
         };
         let open = ALL.iter().filter(opens).filter(|rule| !rule.is(Tag::OnlyWithTalos));
         let wrong: Vec<&str> =

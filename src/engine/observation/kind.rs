@@ -84,14 +84,6 @@ pub enum Needs {
     ClusterApi,
 }
 
-impl Needs {
-    /// Whether a configuration can provide it.
-    #[must_use]
-    pub fn can_be_configured(self) -> bool {
-        true
-    }
-}
-
 macro_rules! probes {
     ($(#[doc = $asks:literal] $kind:ident { $($field:ident: $value:expr),+ $(,)? })+) => {
         /// The kinds of probe, in the order in which `check` lists them.
@@ -406,8 +398,10 @@ impl ProbeKind {
     /// The kinds that the three credentials of a cluster make possible, and the network check addresses, in order.
     pub fn common() -> impl Iterator<Item = ProbeKind> {
         let common = |spec: &&ProbeSpec| {
-            spec.needs.can_be_configured()
-                && !matches!(spec.needs, Needs::Snapshots | Needs::Hypervisor | Needs::Program | Needs::Logs | Needs::ClusterApi)
+            !matches!(
+                spec.needs,
+                Needs::Snapshots | Needs::Hypervisor | Needs::Program | Needs::Logs | Needs::ClusterApi
+            )
         };
         PROBES.iter().filter(common).map(|spec| spec.kind)
     }

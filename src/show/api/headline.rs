@@ -195,13 +195,16 @@ pub(super) fn open_steps(about: About<'_>, status: &Status, key: &FindingKey) ->
     let node = key.subject.node().map(String::as_str);
     let figures = key.subject.node().and_then(|node| status.figures.get(node));
     let addresses = about.watched.addresses.join(",");
+    let of_workers = status.workers.as_ref().and_then(|workers| diagnosis::of_workers(workers, key.rule));
     let place = Place {
         ready: status.route.ready.first().and_then(|node| address(node)),
         holder: status.vip_holder.as_deref().and_then(address),
         vm: figures.and_then(|figures| figures.vm),
         has_priority: figures.is_some_and(|figures| figures.has_priority),
         neighbour: figures.and_then(|figures| figures.neighbour),
-        values: figures.or(status.figures.values().next().filter(|_| node.is_none())).map(|figures| &figures.values),
+        values: of_workers
+            .as_ref()
+            .or(figures.or(status.figures.values().next().filter(|_| node.is_none())).map(|figures| &figures.values)),
         defib: status.figures.values().find_map(|figures| figures.defib.as_ref()),
         ..about.watched.place(node, &addresses)
     };

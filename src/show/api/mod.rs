@@ -27,6 +27,7 @@ mod reason;
 mod restoration;
 mod state;
 mod watched;
+mod workers;
 
 pub use answer::{Answer, Offer, Said, offered};
 pub use audit::{Advice, Written, ship_logs};
@@ -49,6 +50,7 @@ pub use state::{Chain, Harm, Limit, Open, Pause, Proposed, Record, Route, Run, S
 pub use state::{Frame, state};
 pub(crate) use watched::About;
 pub use watched::Watched;
+pub use workers::Workers;
 
 /// The version of every shape here. Within a version, fields may be added, but never renamed or removed.
 pub const VERSION: u32 = 1;

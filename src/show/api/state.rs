@@ -61,6 +61,9 @@ pub struct State {
     /// The measured figures of each node; null is unknown.
     #[serde(default)]
     pub figures: BTreeMap<String, Figures>,
+    /// The nodes that are no control planes; null: there are none, or defib may not see them.
+    #[serde(default)]
+    pub workers: Option<super::Workers>,
     /// Conditions whose state is unknown.
     pub unknown: Vec<Unknown>,
     /// What each playbook would do, or what blocks it; the nearest first.
@@ -406,6 +409,7 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
             .collect(),
         findings,
         figures: super::figures::of(status),
+        workers: status.workers.as_ref().and_then(super::Workers::of),
         unknown: status.unknown.iter().map(super::unknown).collect(),
         decisions: super::blocked::plans(status, frame.now),
         run: status.run.as_ref().map(|run| Run {

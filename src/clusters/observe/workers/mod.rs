@@ -10,7 +10,7 @@ mod visit;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use defib_base::awake;
@@ -37,6 +37,16 @@ const DESCRIBED_AT_ONCE: usize = 4;
 const AGAIN_AFTER: Duration = Duration::from_secs(25);
 /// A control plane is well if the newest answers of these kinds were.
 const WELL_BY: [ProbeKind; 3] = [ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::TalosServices];
+
+/// The newest probe of each cluster, for the receiver of logs. A reload makes new probes.
+static PROBES: Mutex<BTreeMap<String, Weak<Workers>>> = Mutex::new(BTreeMap::new());
+
+/// The workers of a cluster whose address is known, each with its name.
+#[must_use]
+pub fn addresses(cluster: &str) -> Vec<(String, IpAddr)> {
+    let probe = PROBES.lock().unwrap_or_else(PoisonError::into_inner).get(cluster).and_then(Weak::upgrade);
+    probe.map_or_else(Vec::new, |probe| probe.known().roll.addresses())
+}
 
 /// The workers of one cluster.
 #[derive(Debug)]
@@ -69,7 +79,7 @@ struct Known {
 }
 
 impl Workers {
-    pub(super) fn new(cluster: &ClusterClients) -> Workers {
+    pub(super) fn new(cluster: &ClusterClients) -> Arc<Workers> {
         let config = &cluster.config;
         let plane = |node: &defib_config::Node| {
             let clients = cluster.nodes.get(&node.name);
@@ -81,21 +91,20 @@ impl Workers {
             }
         };
         let roll = Roll::new(config.nodes.iter().map(|node| (node.name.clone(), node.address)).collect());
-        Workers {
+        let workers = Arc::new(Workers {
             planes: config.nodes.iter().map(plane).collect(),
             talos: cluster.talos.clone(),
             hypervisor: cluster.hypervisor.clone(),
             known: Mutex::new(Known { roll, ..Known::default() }),
-        }
+        });
+        let mut probes = PROBES.lock().unwrap_or_else(PoisonError::into_inner);
+        probes.retain(|_, probe| probe.strong_count() > 0);
+        probes.insert(config.name.clone(), Arc::downgrade(&workers));
+        workers
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The workers whose address is known, by name.
-    pub(super) fn addresses(&self) -> Vec<(String, IpAddr)> {
-        self.known().roll.addresses()
     }
 
     /// Takes note of how a control plane is.

@@ -16,11 +16,11 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "a worker changed between Ready and NotReady at least 4 times within an hour, last within 10 minutes. Each time its pods leave their Services",
     title: "workers change between Ready and NotReady",
     next: &[
-        "See whether its kernel kills processes: `talosctl -n {worker} dmesg`.",
-        "See what its kubelet complains about: `talosctl -n {worker} logs kubelet`.",
+        "See whether the kernel of {worker} kills processes: `talosctl -n {worker-address} dmesg`.",
+        "See what its kubelet complains about: `talosctl -n {worker-address} logs kubelet`.",
     ],
     without_talos: &[
-        "On that worker, see whether its kernel kills processes: `journalctl -k -n 100 --no-pager`.",
+        "On {worker}, see whether its kernel kills processes: `journalctl -k -n 100 --no-pager`.",
         "See what its kubelet complains about: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
     part: Part::Leases,

@@ -16,11 +16,11 @@ pub(crate) static RULE: Rule = Rule {
     title: "workers no longer report to the API servers",
     next: &[
         "Look for what they share: their host, their switch, their way to the API. See all: `kubectl get nodes -o wide`.",
-        "If one answers, see why: `talosctl -n {worker} logs kubelet`.",
+        "If {worker} answers, see why: `talosctl -n {worker-address} logs kubelet`.",
     ],
     without_talos: &[
         "Look for what they share: their host, their switch, their way to the API. See all: `kubectl get nodes -o wide`.",
-        "On one of them, see why: `journalctl -u kubelet -n 100 --no-pager`.",
+        "On {worker}, see why: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
     part: Part::Leases,
     ill: Ill::Aside,

@@ -9,6 +9,8 @@ pub(crate) mod vm_ended;
 
 use std::time::Duration;
 
+use super::memory::{self, Advice};
+use super::place::{self, Values};
 use crate::finding::Verdict;
 use crate::observation::{Worker, Workers};
 use crate::view::View;
@@ -59,9 +61,24 @@ fn shared(workers: &Workers, these: &[&Worker]) -> String {
     if shares.is_empty() { String::new() } else { format!(". They {}", shares.join(", and ")) }
 }
 
-/// The worker whose address and VM stand in the steps of this finding.
+/// The placeholders in the steps of a finding about workers; `None`: it is about something else.
 #[must_use]
-pub fn first<'a>(workers: &'a Workers, finding: &str) -> Option<&'a Worker> {
+pub fn values(workers: &Workers, finding: &str) -> Option<Values> {
+    let worker = first(workers, finding)?;
+    let advice = worker.machine.as_ref().map(|it| Advice::new(memory_short::last_kill(it), it.memory_total_bytes));
+    let known = [
+        (place::WORKER, Some(worker.name.clone())),
+        (place::WORKER_ADDRESS, worker.address.clone()),
+        (place::WORKER_VM, worker.vm.as_ref().map(|vm| vm.id.to_string())),
+        (place::OWN_HOST, worker.vm.as_ref().map(|vm| vm.host.clone())),
+        (place::MEMORY_FIGURES, advice.map(|advice| format!(", {}", advice.figures()))),
+        (place::MIB, advice.map(|advice| (advice.needs_bytes / memory::MIB).to_string())),
+    ];
+    Some(place::values(known.into_iter().filter_map(|(named, text)| Some((named, text?)))))
+}
+
+/// The worst worker of this finding.
+fn first<'a>(workers: &'a Workers, finding: &str) -> Option<&'a Worker> {
     let worst = |of: fn(&Worker) -> Option<f64>| {
         let rated = workers.unsteady().filter_map(|worker| Some((of(worker)?, worker)));
         rated.reduce(|first, next| if next.0 > first.0 { next } else { first }).map(|(_, worker)| worker)

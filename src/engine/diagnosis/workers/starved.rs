@@ -14,7 +14,7 @@ pub(crate) static RULE: Rule = Rule {
     name: "workers-starved",
     meaning: "a worker is lost or was within 10 minutes, and its VM waits for a processor half of the time or more",
     title: "the hypervisor gives workers too little CPU time",
-    next: &["Move guests to another host, or limit the busiest. On that host, see them: `qm list`."],
+    next: &["Move guests to another host, or limit the busiest. On {own-host}, see them: `qm list`."],
     without_talos: &[],
     part: Part::Leases,
     ill: Ill::Apart,

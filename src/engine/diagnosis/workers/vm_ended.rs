@@ -15,7 +15,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "a worker is lost, and its VM has crashed or is off although no task of the hypervisor stopped it. A host that is short of memory kills VMs in this way",
     title: "the virtual machines of workers were killed or crashed",
     next: &[
-        "On that host, see whether it ran out of memory: `journalctl -k --grep 'Killed process' --no-pager`.",
+        "On {own-host}, see whether it ran out of memory: `journalctl -k --grep 'Killed process' --no-pager`.",
         "If it did, make room there first. Then start the VM: `qm start {worker-vm}`.",
     ],
     without_talos: &[],

@@ -11,7 +11,7 @@ use crate::api::Level;
 pub(in super::super) fn page(tabs: &[Tab], age: Age) -> String {
     let main = html! {
         h1 { "What each finding means, and what you can do" }
-        @for rule in diagnosis::ALL.iter().filter(|rule| rule.can_open()) { (finding(rule)) }
+        @for rule in diagnosis::ALL { (finding(rule)) }
     };
     frame::page("findings", tabs, None, age, None, &main)
 }
@@ -20,7 +20,7 @@ fn finding(rule: &Rule) -> Markup {
     let about = |text: &str| Place::default().fill(text);
     // Each of these links to its own causes in turn.
     let needed = |part| part == rule.part || rule.part.spec().needs.iter().any(|(_, all)| all.contains(&part));
-    let causes = diagnosis::map::causes(rule).filter(|(cause, _)| cause.can_open() && needed(cause.part));
+    let causes = diagnosis::map::causes(rule).filter(|(cause, _)| needed(cause.part));
     let causes: Vec<_> = causes.map(|(cause, _)| cause.name).collect();
     html! {
         section.card.finding.you id=(rule.name) {
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn every_finding_has_its_place_and_every_link_leads_to_one() {
         let page = page(&[], Age { as_of_ms: 0, late: Duration::ZERO, tick: Tick(0), model: false });
-        for rule in diagnosis::ALL.iter().filter(|rule| rule.can_open()) {
+        for rule in diagnosis::ALL {
             assert_eq!(page.matches(&format!("id=\"{}\"", rule.name)).count(), 1, "{}", rule.name);
         }
         let links = page.split("href=\"#").skip(1).filter_map(|rest| rest.split('"').next());
