@@ -5,9 +5,10 @@
 //! needs only the right to read. These members are the control plane's nodes. If no endpoint answers within
 //! [`ASK_WITHIN`], the endpoints become the nodes; their names are guesses and marked as such. A single endpoint beside
 //! several `nodes` is only the way to them, so these are taken instead. Every machine that is left out is reported.
-//! Left out: how the file is written ([`text`]).
+//! Left out: how the file is written ([`text`]), and how the VIP is found ([`vip`]).
 
 mod text;
+mod vip;
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
@@ -32,20 +33,23 @@ use text::{Api, Draft};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib init --talosconfig ~/.talos/config\n  \
-    defib init --talosconfig talosconfig --kubeconfig admin.kubeconfig   API servers and VIP too\n  \
-    defib init --talosconfig talosconfig --endpoint 192.0.2.1            where the talosconfig names no endpoint\n  \
-    defib init --talosconfig talosconfig --context prod --output -       print it\n  \
-    defib init --talosconfig talosconfig --offline                       ask nobody\n\n\
+    defib init                                 with the talosconfig of talosctl\n  \
+    defib init --talosconfig FILE              with another one\n  \
+    defib init --kubeconfig admin.kubeconfig   watch the API servers too\n  \
+    defib init --endpoint 192.0.2.1            ask this control-plane node\n  \
+    defib init --context prod --output -       print it\n  \
+    defib init --offline                       ask nobody\n\n\
+    The VIP is where the cluster's kubeconfig leads (--kubeconfig, KUBECONFIG or ~/.kube/config), or else the one \
+    extra address that a node has. The credential in a kubeconfig is used only with --kubeconfig.\n\n\
     Without Talos, as on kubeadm, write defib.yaml by hand. This is enough to begin:\n  \
     clusters:\n    \
       - name: prod\n      \
         nodes: [{ name: cp1, address: 192.0.2.1 }]\n\n\
     Exit codes: 0 written, 2 misuse")]
 pub(super) struct Typed {
-    /// A talosconfig, as `talosctl` writes it
+    /// A talosconfig, as `talosctl` writes it; else the one in TALOSCONFIG, else ~/.talos/config
     #[arg(long, value_name = "FILE")]
-    talosconfig: PathBuf,
+    talosconfig: Option<PathBuf>,
     /// Which of its contexts; its current one where none is named
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
@@ -111,8 +115,26 @@ pub(super) fn main(typed: &Typed) -> Exit {
     }
 }
 
+/// A file in the user's home.
+fn home(file: &str) -> Option<PathBuf> {
+    std::env::var_os("HOME").filter(|home| !home.is_empty()).map(|home| Path::new(&home).join(file))
+}
+
+/// The talosconfig that `talosctl` would read.
+fn usual_talosconfig() -> Result<PathBuf, String> {
+    let named = std::env::var_os("TALOSCONFIG").filter(|file| !file.is_empty()).map(PathBuf::from);
+    let file = named.or_else(|| home(".talos/config").filter(|file| !matches!(file.try_exists(), Ok(false))));
+    let file = file.ok_or(
+        "no talosconfig: TALOSCONFIG is not set, and there is no ~/.talos/config. Name one with --talosconfig FILE. \
+         Without Talos, see: defib help init",
+    )?;
+    error_line(&format!("defib: the talosconfig is {}", file.display()));
+    Ok(file)
+}
+
 fn draft(typed: &Typed) -> Result<Draft, String> {
-    let outline = outline(&typed.talosconfig, typed.context.as_deref()).map_err(|error| causes(&error))?;
+    let talosconfig = typed.talosconfig.clone().map_or_else(usual_talosconfig, Ok)?;
+    let outline = outline(&talosconfig, typed.context.as_deref()).map_err(|error| causes(&error))?;
     let named = if typed.endpoints.is_empty() { &outline.endpoints } else { &typed.endpoints };
     let nodes = if typed.endpoints.is_empty() { outline.nodes.as_slice() } else { &[] };
     if named.is_empty() {
@@ -122,11 +144,18 @@ fn draft(typed: &Typed) -> Result<Draft, String> {
         ));
     }
     let runtime = runtime().map_err(|_| "there is no event loop to ask with".to_owned())?;
-    let talos = Talos { talosconfig: typed.talosconfig.clone(), context: Some(outline.context.clone()) };
-    let plane = runtime.block_on(plane(named, nodes, &talos, typed.offline));
+    let talos = Talos { talosconfig, context: Some(outline.context.clone()) };
+    let kubeconfig = typed.kubeconfig.as_deref();
+    let server = kubeconfig.map_or_else(|| vip::usual_server(&outline.context), |file| server(file).ok()?.1);
+    let server = server.as_deref().and_then(Endpoint::read);
+    let found = runtime.block_on(async {
+        let plane = plane(named, nodes, &talos, typed.offline).await?.within_limit();
+        Ok::<_, String>((vip::find(server.as_ref(), &plane, &talos, typed.offline).await, plane))
+    });
     // A thread may still wait for an answer about a name.
     runtime.shutdown_background();
-    let plane = plane?.within_limit();
+    let (vip, plane) = found?;
+    vip.iter().for_each(|vip| error_line(&format!("defib: the VIP is {}: {}", vip.address, vip.because)));
     if !plane.left_out.is_empty() {
         let names = plane.left_out.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
         error_line(&format!("defib: left out: {names}. Add each control-plane node under `nodes`, with its address"));
@@ -140,7 +169,7 @@ fn draft(typed: &Typed) -> Result<Draft, String> {
     // file. Of several contexts, talosctl may make another one the current one.
     let named = typed.context.clone().or_else(|| (!outline.only).then(|| outline.context.clone()));
     let talos = Talos { context: named, ..talos };
-    Ok(Draft { cluster: outline.context, talos, plane, api, folder: folder(&typed.output) })
+    Ok(Draft { cluster: outline.context, talos, plane, vip, api, folder: folder(&typed.output) })
 }
 
 /// The control plane as the `endpoints` name it, or a guess from the talosconfig.

@@ -1,14 +1,15 @@
 //! The text of a new configuration: known values as keys, and possible additions as comments.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use super::vip::Vip;
 use super::{Found, Plane};
 use crate::client::talos::{self as machine, Endpoint};
 use crate::config::{KubeconfigUser, Talos};
 
 /// The usual port of API servers.
-const API_PORT: u16 = 6_443;
+pub(super) const API_PORT: u16 = 6_443;
 
 /// Everything that goes into the configuration.
 #[derive(Debug)]
@@ -17,6 +18,7 @@ pub(super) struct Draft {
     pub(super) cluster: String,
     pub(super) talos: Talos,
     pub(super) plane: Plane,
+    pub(super) vip: Option<Vip>,
     /// The credential for the API servers; none: defib does not probe them.
     pub(super) api: Option<Api>,
     /// The absolute path of the configuration's folder; empty if the configuration is printed.
@@ -88,13 +90,12 @@ impl Draft {
         self.plane.nodes.iter().any(|node| node.address == address)
     }
 
-    /// The kubeconfig's server is the VIP, unless it is the address of a node.
     fn vip(&self) -> String {
+        if let Some(Vip { address, because }) = &self.vip {
+            return format!("    vip: \"{address}\"   # {because}");
+        }
         let server = self.api.as_ref().and_then(|api| api.server.as_ref());
         match server.map(|server| (server, server.address())) {
-            Some((server, Some(address))) if !self.is_node(address) && self.plane.told_by.is_some() => {
-                format!("    vip: \"{}\"   # where the kubeconfig leads", SocketAddr::new(address, server.port))
-            }
             Some((server, None)) => {
                 format!(
                     "    # vip: 192.0.2.100:{}   # the address behind {}, where the kubeconfig leads",
@@ -125,7 +126,7 @@ fn quoted(text: &str) -> serde_json::Value {
 
 /// A valid cluster name: small letters, digits, dots and dashes. From `reader@prod` only the part after the role is
 /// used.
-fn name(context: &str) -> String {
+pub(super) fn name(context: &str) -> String {
     let context = context.rsplit('@').next().unwrap_or(context);
     let sound = |letter: char| if letter.is_ascii_alphanumeric() || letter == '.' { letter } else { '-' };
     let name: String = context.to_ascii_lowercase().chars().map(sound).take(63).collect();
@@ -141,7 +142,8 @@ mod tests {
     fn draft(port: u16, told_by: Option<&str>, server: Option<&str>) -> Draft {
         let node = |number: u8| Found { name: format!("cp{number}"), address: [192, 0, 2, number].into() };
         let user = KubeconfigUser { kubeconfig: "/tmp/admin.conf".into(), context: Some("admin@prod".to_owned()) };
-        Draft {
+        let mut draft = Draft {
+            vip: None,
             cluster: "admin@Prod".to_owned(),
             talos: Talos { talosconfig: "/tmp/a \"b\"/talosconfig".into(), context: Some("admin@Prod".to_owned()) },
             plane: Plane {
@@ -152,7 +154,14 @@ mod tests {
             },
             api: server.map(|server| Api { user, server: Endpoint::read(server) }),
             folder: PathBuf::new(),
-        }
+        };
+        // Offline, and as if no node had answered: nobody is asked.
+        let told_by = draft.plane.told_by.take();
+        let server = server.and_then(Endpoint::read);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        draft.vip = runtime.block_on(crate::cli::init::vip::find(server.as_ref(), &draft.plane, &draft.talos, true));
+        draft.plane.told_by = told_by;
+        draft
     }
 
     fn read(draft: &Draft) -> Cluster {
