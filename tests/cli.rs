@@ -20,6 +20,8 @@ mod certificates;
 mod config;
 #[path = "cli/doors.rs"]
 mod doors;
+#[path = "cli/first.rs"]
+mod first;
 #[path = "cli/journal.rs"]
 mod journal;
 #[path = "cli/logs.rs"]
@@ -42,6 +44,10 @@ mod replay;
 mod report;
 #[path = "cli/surface.rs"]
 mod surface;
+#[path = "cli/top.rs"]
+mod top;
+#[path = "cli/wait.rs"]
+mod wait;
 
 const DEFIB: &str = env!("CARGO_BIN_EXE_defib");
 
@@ -89,6 +95,9 @@ impl Stage {
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(DEFIB);
         command.arg("--config").arg(self.path("defib.yaml")).args(arguments).stdin(Stdio::null());
+        // No file and no wish of whoever runs the tests counts.
+        command.env("HOME", self.folder.path()).env_remove("TALOSCONFIG").env_remove("KUBECONFIG");
+        command.env_remove("CLICOLOR_FORCE");
         command
     }
 
@@ -226,6 +235,7 @@ fn help_has_examples_for_every_command() {
         "reload",
         "ack",
         "status",
+        "top",
         "history",
         "report",
         "evidence",
@@ -516,37 +526,6 @@ fn a_full_and_a_read_only_disk_cost_only_the_acting() {
 fn is_root() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     status.lines().any(|line| line.starts_with("Uid:") && line.split_whitespace().nth(2) == Some("0"))
-}
-
-#[test]
-fn init_writes_once_what_check_can_read() {
-    let stage = Stage::new();
-    let talosconfig = stage.path("talosconfig");
-    let text = "context: lab\ncontexts:\n  lab:\n    endpoints: [192.0.2.1, 192.0.2.2]\n    ca: \"\"\n    crt: \"\"\n    key: \"\"\n";
-    std::fs::write(&talosconfig, text).unwrap();
-    let output = stage.path("new.yaml");
-    let init = |more: &[&str]| {
-        let mut command = Command::new(DEFIB);
-        command.arg("init").arg("--offline").arg("--talosconfig").arg(&talosconfig).arg("--output").arg(&output);
-        command.args(more);
-        said(command.output().unwrap())
-    };
-    let (code, told, complained) = init(&[]);
-    assert_eq!(code, 0, "{complained}");
-    assert!(told.contains("defib check"), "{told}");
-    assert!(read(&output).contains("192.0.2.2") && read(&output).contains("name: lab"));
-    // An editor finds the schema beside it, without a network.
-    let named =
-        read(&output).lines().next().unwrap().strip_prefix("# yaml-language-server: $schema=").unwrap().to_owned();
-    assert_eq!(read(&stage.path(&named)), stage.run(&["config", "schema"]).1);
-    std::fs::write(&output, "mine").unwrap();
-    let (code, _, complained) = init(&[]);
-    assert!(code == 2 && complained.contains("--force"), "{complained}");
-    assert_eq!(read(&output), "mine");
-    assert_eq!(init(&["--force"]).0, 0);
-    std::fs::write(&talosconfig, "context: lab\ncontexts: {}\n").unwrap();
-    let (code, _, complained) = init(&["--force"]);
-    assert!(code == 2 && complained.contains("talosconfig:"), "{complained}");
 }
 
 /// A control plane's machine configuration as `talosctl gen config` nests it, with authorities that openssl made.

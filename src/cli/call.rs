@@ -77,11 +77,18 @@ pub(super) enum CallError {
 pub(super) struct Caller {
     journal: PathBuf,
     socket: PathBuf,
+    /// It prints nothing while it waits.
+    silent: bool,
 }
 
 impl Caller {
     pub(super) fn new(journal: &Path) -> Caller {
-        Caller { journal: journal.to_owned(), socket: api::socket(journal) }
+        Caller { journal: journal.to_owned(), socket: api::socket(journal), silent: false }
+    }
+
+    /// The same for a screen, which says by itself that the daemon is late.
+    pub(super) fn silent(self) -> Caller {
+        Caller { silent: true, ..self }
     }
 
     /// The journal's folder.
@@ -113,7 +120,8 @@ impl Caller {
         let began = tokio::time::Instant::now();
         loop {
             let exchange = self.exchange(method.clone(), path, body.clone());
-            match tokio::time::timeout(ANSWER_WITHIN, told_while_waiting(exchange)).await {
+            let exchange = async { if self.silent { exchange.await } else { told_while_waiting(exchange).await } };
+            match tokio::time::timeout(ANSWER_WITHIN, exchange).await {
                 Ok(Err(CallError::Absent(_))) if self.starting(began.elapsed()) => {
                     tokio::time::sleep(LISTENS_EVERY).await;
                 }

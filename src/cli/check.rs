@@ -14,13 +14,14 @@ use defib_engine::record::Batch;
 use defib_engine::route::Route;
 use defib_engine::saved::Saved;
 use defib_engine::status::Status;
+use defib_engine::time::Human;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::call::Caller;
 use super::credentials::rights;
-use super::{Exit, Output, again, error_line, known, out_json, real, runtime, show};
-use crate::api::{self, Check, State, Watched};
+use super::{Exit, Output, again, error_line, is_model, known, out_json, real, runtime, show, status};
+use crate::api::{self, Check, Level, State, Watched};
 use crate::awake;
 use crate::clients::Clients;
 use crate::clock::Clock;
@@ -32,12 +33,18 @@ use crate::report::picture;
 
 /// The timeout for the daemon's answer.
 const DAEMON_WITHIN: Duration = Duration::from_secs(2);
+/// How long `--wait` waits by default: longer than a kubelet's longest back-off and a reboot together.
+const WAITS: Duration = Duration::from_secs(600);
+/// The shortest and the longest pause between two looks of `--wait`. In between it is a quarter of the time waited.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(15));
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     defib check\n  \
+    defib check --wait healthy --timeout 5m && echo 'go on with the next node'\n  \
     defib check --cluster prod --output json | jq '.[0].root'\n\n\
-    Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, 5 degraded, or at risk with --strict")]
+    Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, 5 degraded, or at risk with --strict. \
+    With --wait: 0 as soon as it is so, else the code of the last look")]
 pub(super) struct Typed {
     /// Only this cluster
     #[arg(long, value_name = "NAME")]
@@ -48,15 +55,44 @@ pub(super) struct Typed {
     /// End with 5 also where a cluster is at risk
     #[arg(long)]
     strict: bool,
+    /// Look again, every 3 to 15 seconds, until every cluster is in this state
+    #[arg(long, value_name = "STATE", value_enum)]
+    wait: Option<Wanted>,
+    /// How long --wait goes on, such as 90s or 1h (default: 10m)
+    #[arg(long, value_name = "DURATION", requires = "wait", value_parser = super::duration)]
+    timeout: Option<Duration>,
+}
+
+/// What `--wait` waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Wanted {
+    /// Every node does its part. With --strict, no risk is open either
+    Healthy,
+    /// People can use the cluster, even if it is degraded
+    Usable,
 }
 
 impl Typed {
     pub(super) fn of(cluster: Option<String>, output: Output, strict: bool) -> Typed {
-        Typed { cluster, output, strict }
+        Typed { cluster, output, strict, wait: None, timeout: None }
+    }
+
+    /// The exit code for one cluster.
+    fn exit(&self, report: &Check) -> Exit {
+        match report.state.headline.state {
+            Level::Risk | Level::Degraded if self.wait == Some(Wanted::Usable) => Exit::Well,
+            level => Exit::at(level, self.strict),
+        }
     }
 }
 
 pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) -> Exit {
+    let watched = crate::journal::holder(&config.journal).is_some();
+    // The steps in a rehearsal name this command, too.
+    if watched && typed.output == Output::Text && typed.wait.is_none() && is_model(&config) {
+        error_line("defib: a model has no addresses to look at, so this is what `defib status` shows");
+        return status::main(&status::Typed::default(), &config);
+    }
     if let Err(exit) = real(&config) {
         return exit;
     }
@@ -68,21 +104,46 @@ pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) 
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    let watched = crate::journal::holder(&config.journal).is_some();
     if !watched {
         taken(&config).for_each(|text| error_line(&format!("defib: {text}")));
     }
-    let reports = runtime.block_on(look(&config, beside, playbooks));
+    let reports = runtime.block_on(wait(typed, &config, beside, playbooks));
+    let worst = reports.iter().map(|report| typed.exit(report)).max().unwrap_or(Exit::Well);
     if typed.output == Output::Json {
-        let wrote = out_json(&reports);
-        return worst(&reports, typed.strict).max(wrote);
+        return worst.max(out_json(&reports));
     }
     let defib = again(&config);
     for (number, report) in reports.iter().enumerate() {
         (number > 0).then(|| show(""));
         picture::check(report, &defib, watched).iter().for_each(|line| show(line));
     }
-    worst(&reports, typed.strict)
+    worst
+}
+
+/// Looks until the clusters are as `--wait` says, or its time is over. Returns the last look.
+async fn wait(typed: &Typed, config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Vec<Check> {
+    let (mut looker, began) = (Looker::new(config, beside, playbooks), Instant::now());
+    let (limit, mut told) = (typed.timeout.unwrap_or(WAITS), None);
+    loop {
+        let reports = looker.look().await;
+        let worst = reports.iter().filter(|one| typed.exit(one) != Exit::Well).max_by_key(|one| typed.exit(one));
+        let Some(State { cluster, headline, root, .. }) = worst.filter(|_| typed.wait.is_some()).map(|one| &one.state)
+        else {
+            return reports;
+        };
+        let left = limit.saturating_sub(began.elapsed());
+        if left.is_zero() {
+            error_line(&format!("defib: timeout: {cluster} is still not as you asked after {}", Human(limit)));
+            return reports;
+        }
+        let now = Some((cluster.clone(), headline.state, root.clone()));
+        if now != told {
+            let (left, state) = (Human(Duration::from_secs(left.as_secs() + 1)), headline.state.title());
+            error_line(&format!("defib: waiting up to {left}. {cluster}: {state}: {}", headline.sentence));
+        }
+        told = now;
+        sleep((began.elapsed() / 4).clamp(PAUSES.0, PAUSES.1).min(left)).await;
+    }
 }
 
 /// By cluster, the safety nets that the daemon reports as broken: only the daemon has them. A look does not need the
@@ -124,55 +185,80 @@ pub(super) fn only(named: Option<&str>, config: &mut Config) -> Result<bool, Exi
     Ok(beside)
 }
 
-fn worst(reports: &[Check], strict: bool) -> Exit {
-    reports.iter().map(|report| Exit::at(report.state.headline.state, strict)).max().unwrap_or(Exit::Well)
-}
-
 /// The greatest number of probes at the same time. With more, they would delay each other.
 const AT_ONCE: usize = 256;
 
 /// Sends every probe once, up to [`AT_ONCE`] at a time, and judges the answers. `beside`: there are several clusters.
 pub(super) async fn look(config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Vec<Check> {
-    let clock = Clock::start();
-    let settings = Settings { seen_once: true, ..compose::settings(config, playbooks) };
-    let clients = Arc::new(Clients::new(&config.clusters));
-    let observer = Arc::new(Observer::through(Arc::clone(&clients), &config.canaries, clock));
-    let mut pulse = JoinSet::new();
-    pulse.spawn(awake::pulse());
-    let (mut probes, mut seen) = (JoinSet::new(), Vec::<Observation>::new());
-    for (target, _, kind) in observer.wishes() {
-        if probes.len() == AT_ONCE {
-            seen.extend(probes.join_next().await.and_then(Result::ok));
-        }
-        let observer = Arc::clone(&observer);
-        probes.spawn(async move { observer.probe(&target, kind).await });
-    }
-    let (answers, mut broken) = tokio::join!(probes.join_all(), broken(config));
-    seen.extend(answers);
-    // A full screen leaves the risks out.
-    BTreeSet::from_iter(broken.values()).iter().for_each(|text| error_line(&format!("defib: warning: {text}")));
-    for one in &mut seen {
-        if let (Target::Own(cluster), Seen::Healthy(Facts::SafetyNets(nets))) = (&one.target, &mut one.seen) {
-            nets.broken.extend(broken.remove(cluster));
-        }
-    }
-    seen.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
-    rights::lacking(&clients, &seen).await.iter().for_each(|text| error_line(&format!("defib: {text}")));
+    Looker::new(config, beside, playbooks).look().await
+}
 
-    let named = crate::daemon::as_the_daemon_sees(config, &seen);
-    let mut driver = Driver::new(&settings, &Saved::default(), clock.now(), Watching);
-    let now = clock.now();
-    driver.turn(named.into_iter().map(Event::Observed), now);
-    let report = |cluster: &crate::config::Cluster| {
-        let mine: Vec<_> =
-            seen.iter().filter(|one| one.target.cluster().is_none_or(|id| *id == cluster.name)).collect();
-        let status = driver.status(&cluster.name)?;
-        let missing = api::missing(|needs| cluster.gives(needs));
-        let armed = settings.clusters.get(&cluster.name)?.armed.iter().cloned().collect();
-        let watched = Watched { armed, ..compose::watched(cluster, beside) };
-        Some(api::check(watched.about(config.mode), status, &mine, missing))
-    };
-    config.clusters.iter().filter_map(report).collect()
+/// What stays from one look to the next. The clients keep their connections, and know which calls still hang on a
+/// machine, so that none is made beside them.
+struct Looker<'a> {
+    config: &'a Config,
+    beside: bool,
+    clock: Clock,
+    settings: Settings,
+    clients: Arc<Clients>,
+    observer: Arc<Observer>,
+    /// Warnings are printed at the first look only.
+    warned: bool,
+    _pulse: JoinSet<std::convert::Infallible>,
+}
+
+impl Looker<'_> {
+    fn new(config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Looker<'_> {
+        let clock = Clock::start();
+        let settings = Settings { seen_once: true, ..compose::settings(config, playbooks) };
+        let clients = Arc::new(Clients::new(&config.clusters));
+        let observer = Arc::new(Observer::through(Arc::clone(&clients), &config.canaries, clock));
+        let mut pulse = JoinSet::new();
+        pulse.spawn(awake::pulse());
+        Looker { config, beside, clock, settings, clients, observer, warned: false, _pulse: pulse }
+    }
+
+    async fn look(&mut self) -> Vec<Check> {
+        let warns = !std::mem::replace(&mut self.warned, true);
+        let Looker { config, beside, clock, settings, clients, observer, .. } = &*self;
+        let (mut probes, mut seen) = (JoinSet::new(), Vec::<Observation>::new());
+        for (target, _, kind) in observer.wishes() {
+            if probes.len() == AT_ONCE {
+                seen.extend(probes.join_next().await.and_then(Result::ok));
+            }
+            let observer = Arc::clone(observer);
+            probes.spawn(async move { observer.probe(&target, kind).await });
+        }
+        let (answers, mut broken) = tokio::join!(probes.join_all(), broken(config));
+        seen.extend(answers);
+        // A full screen leaves the risks out.
+        let nets = BTreeSet::from_iter(broken.values().filter(|_| warns));
+        nets.iter().for_each(|text| error_line(&format!("defib: warning: {text}")));
+        for one in &mut seen {
+            if let (Target::Own(cluster), Seen::Healthy(Facts::SafetyNets(nets))) = (&one.target, &mut one.seen) {
+                nets.broken.extend(broken.remove(cluster));
+            }
+        }
+        seen.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
+        if warns {
+            rights::lacking(clients, &seen).await.iter().for_each(|text| error_line(&format!("defib: {text}")));
+        }
+
+        let named = crate::daemon::as_the_daemon_sees(config, &seen);
+        let mut driver = Driver::new(settings, &Saved::default(), clock.now(), Watching);
+        let now = clock.now();
+        driver.turn(named.into_iter().map(Event::Observed), now);
+        let report = |cluster: &crate::config::Cluster| {
+            let mine: Vec<_> =
+                seen.iter().filter(|one| one.target.cluster().is_none_or(|id| *id == cluster.name)).collect();
+            let status = driver.status(&cluster.name)?;
+            let missing = api::missing(|needs| cluster.gives(needs));
+            let armed = settings.clusters.get(&cluster.name)?.armed.iter().cloned().collect();
+            let watched = Watched { armed, ..compose::watched(cluster, *beside) };
+            Some(api::check(watched.about(config.mode), status, &mine, missing))
+        };
+        config.clusters.iter().filter_map(report).collect()
+    }
 }
 
 /// Ports for a single look: there is no journal, and nothing is ever started.

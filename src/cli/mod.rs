@@ -9,6 +9,7 @@ mod credentials;
 mod evidence;
 mod exit;
 mod explain;
+mod help;
 mod history;
 mod incident;
 mod init;
@@ -23,10 +24,11 @@ mod run;
 mod said;
 mod snapshot;
 mod status;
+mod top;
 
 use std::path::{Path, PathBuf};
 
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use defib_engine::playbook::Playbook;
 
 use crate::compose;
@@ -54,19 +56,14 @@ const READ_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
     name = "defib",
     version,
     about,
-    disable_help_subcommand = true,
     max_term_width = 80,
     after_help = "In an outage:\n  \
-        defib check                  what is wrong, and why\n  \
-        defib recover --dry-run      what defib could do about it, and what blocks it\n  \
-        defib recover                do it; defib asks you first\n\n\
-        Where `defib run` watches:\n  \
-        defib status                 the outage on one screen\n  \
-        defib explain                every cause, and what each playbook waits for\n  \
-        defib history --limit 50     what was found, decided and done\n  \
-        defib report                 afterwards: what happened, why, and what is left to do\n\n\
+        defib top         what is wrong, why, and what to do, live\n  \
+        defib check       the same once, if no daemon runs\n  \
+        defib recover     a plan of repair; defib asks before it acts\n\n\
         Without a cluster:\n  \
-        defib rehearse incident-a    a real outage, played on a model in ten seconds\n\n\
+        defib rehearse    a real outage, played on a model in ten seconds\n\n\
+        Flags and examples of one command: defib help COMMAND\n\n\
         Exit codes:\n  \
         0  healthy, at risk, recovered or done\n  \
         1  outage, or an action that did not help\n  \
@@ -81,8 +78,12 @@ struct Typed {
     #[arg(short, long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
 
+    /// When to use colour; auto: on a terminal, as NO_COLOR and CLICOLOR_FORCE allow
+    #[arg(long, global = true, value_name = "WHEN", value_enum, default_value_t)]
+    color: said::Colour,
+
     #[command(subcommand)]
-    command: Command,
+    command: Option<Command>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -141,6 +142,11 @@ enum Command {
     Approve(command::Approve),
     /// Show an outage on one screen, as the daemon sees it
     Status(status::Typed),
+    /// Show the live screen: cause, steps, nodes and figures
+    ///
+    /// It asks the daemon once a second, never a cluster, and changes nothing. 80 columns and 24 rows are enough; a
+    /// larger terminal also gets graphs and events.
+    Top(top::Typed),
     /// Show what was found, decided and done, from the journal
     History(history::Typed),
     /// Write a report of an incident, for people who were not there: what happened, why, and what is left to do
@@ -199,7 +205,8 @@ enum Output {
 /// Runs the command in the arguments. If the output cannot be written, the result is an error.
 #[must_use]
 pub fn main() -> Exit {
-    let typed = match Typed::try_parse() {
+    let matches = help::grouped(Typed::command()).try_get_matches();
+    let typed = match matches.and_then(|matches| Typed::from_arg_matches(&matches)) {
         Ok(typed) => typed,
         Err(error) => {
             // Help and version are no mistakes. clap writes each to the right stream.
@@ -208,22 +215,18 @@ pub fn main() -> Exit {
         }
     };
     // A daemon goes on if nobody reads its output any more: its records are in the journal.
-    let daemon = matches!(typed.command, Command::Run);
+    let daemon = matches!(typed.command, Some(Command::Run));
     let exit = command(typed);
     if daemon { exit } else { said::all(exit) }
 }
 
 fn command(typed: Typed) -> Exit {
-    let Typed { config, command } = typed;
+    let Typed { config, color, command } = typed;
+    said::choose(color);
     let file = &config.or_else(named).unwrap_or_else(unnamed);
+    let Some(command) = command else { return help::first(file) };
     match command {
-        Command::Completions { shell } => {
-            let mut command = <Typed as clap::CommandFactory>::command();
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut command, "defib", &mut script);
-            out(String::from_utf8_lossy(&script).trim_end());
-            Exit::Well
-        }
+        Command::Completions { shell } => help::completions(Typed::command(), shell),
         Command::Check(typed_check) => told(file, |config, playbooks| check::main(&typed_check, config, playbooks)),
         Command::Audit(typed_audit) => told(file, |config, playbooks| audit::main(&typed_audit, config, playbooks)),
         Command::Config(typed_config) => config::main(&typed_config, file),
@@ -253,6 +256,7 @@ fn command(typed: Typed) -> Exit {
         Command::Approve(typed_approve) => beside(file, |config, _| command::approve(typed_approve, &config)),
         Command::Ack(typed_ack) => beside(file, |config, _| command::ack(typed_ack, &config)),
         Command::Status(typed_status) => beside(file, |config, _| status::main(&typed_status, &config)),
+        Command::Top(typed_top) => beside(file, |config, _| top::main(&typed_top, &config)),
         Command::Notify(typed_notify) => with(file, |config, _| notify::main(&typed_notify, &config)),
         Command::Report(typed_report) => {
             beside(file, |config, playbooks| report::main(&typed_report, &config, &playbooks))

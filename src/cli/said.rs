@@ -5,7 +5,7 @@
 //! reader that closes the pipe, as `head` does, is no failure.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Exit;
@@ -14,6 +14,50 @@ use crate::shown::escaped;
 
 /// Some output could not be written to stdout.
 static LOST: AtomicBool = AtomicBool::new(false);
+/// The reader of stdout has closed the pipe.
+static UNREAD: AtomicBool = AtomicBool::new(false);
+/// Whether the output has colours.
+static PAINTS: OnceLock<bool> = OnceLock::new();
+
+/// When the output has colours.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Colour {
+    #[default]
+    Auto,
+    Always,
+    Never,
+}
+
+/// Decides about colours, once. The flag goes before NO_COLOR, and that before CLICOLOR_FORCE.
+pub(super) fn choose(colour: Colour) {
+    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let forced = set("CLICOLOR_FORCE").is_some_and(|value| value != "0");
+    PAINTS.get_or_init(|| match colour {
+        Colour::Auto => set("NO_COLOR").is_none() && (forced || moves_cursor()),
+        Colour::Always => true,
+        Colour::Never => false,
+    });
+}
+
+pub(super) fn paints() -> bool {
+    PAINTS.get() == Some(&true)
+}
+
+/// Whether stdout is a terminal that obeys control sequences.
+pub(super) fn moves_cursor() -> bool {
+    io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+}
+
+/// Empties the terminal.
+pub(super) fn clear() {
+    let mut stdout = io::stdout().lock();
+    wrote(write!(stdout, "\x1b[H\x1b[J").and_then(|()| stdout.flush()));
+}
+
+/// Whether the output still reaches somebody.
+pub(super) fn is_read() -> bool {
+    !UNREAD.load(Ordering::Relaxed) && !LOST.load(Ordering::Relaxed)
+}
 
 /// A result line.
 pub(super) fn out(text: &str) {
@@ -30,11 +74,7 @@ pub(super) fn sentence(text: &str) {
 /// A line of a screen: on a terminal its signs have a colour, and its first words are bold. What they say stands there
 /// without either, too.
 pub(super) fn show(text: &str) {
-    static PAINTS: LazyLock<bool> = LazyLock::new(|| {
-        let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-        io::stdout().is_terminal() && set("NO_COLOR").is_none() && set("TERM").is_none_or(|term| term != "dumb")
-    });
-    if !*PAINTS {
+    if !paints() {
         return out(text);
     }
     let painted: Vec<String> = escaped(text).split('\n').map(painted).collect();
@@ -77,10 +117,10 @@ pub(super) fn error_line(text: &str) {
 
 /// Checks the result of writing. Only the first failure is reported.
 pub(super) fn wrote(result: io::Result<()>) {
-    if let Err(error) = result
-        && error.kind() != io::ErrorKind::BrokenPipe
-        && !LOST.swap(true, Ordering::Relaxed)
-    {
+    let Err(error) = result else { return };
+    if error.kind() == io::ErrorKind::BrokenPipe {
+        UNREAD.store(true, Ordering::Relaxed);
+    } else if !LOST.swap(true, Ordering::Relaxed) {
         error_line(&format!("defib: the output cannot be written: {error}"));
     }
 }

@@ -9,7 +9,7 @@ use defib_engine::record::RunEnd;
 use serde_json::{Value, json};
 
 use super::call::{CallError, Caller, listens, unwatched, without_journal};
-use super::{Exit, Output, again, error_line, out_json, recover, runtime, show, unread};
+use super::{Exit, Output, again, error_line, out, out_json, recover, runtime, said, show, unread};
 use crate::api::{State, Watched};
 use crate::clock::Clock;
 use crate::compose;
@@ -23,10 +23,13 @@ use crate::wall;
 const ROWS: usize = 20_000;
 /// The height of a terminal.
 const LINES: usize = 24;
+/// How often `--watch` asks the daemon.
+const WATCHED_EVERY: Duration = Duration::from_secs(2);
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 #[command(after_help = "Examples:\n  \
     defib status\n  \
+    defib status --watch\n  \
     defib status --output json | jq '.clusters[0].pauses'\n\n\
     Exit codes: 0 healthy or at risk, 1 outage, 2 misuse, 4 unknown, or no daemon answers, 5 degraded, or at risk \
     with --strict")]
@@ -37,18 +40,58 @@ pub(super) struct Typed {
     /// End with 5 also where a cluster is at risk
     #[arg(long)]
     strict: bool,
+    /// Go on until Ctrl-C: a terminal is redrawn every 2 seconds, a pipe gets each change (JSON: a line each)
+    #[arg(short, long)]
+    watch: bool,
 }
 
+/// The daemon's own answer; none if it cannot be asked.
+type Live = Option<Result<Vec<State>, CallError>>;
+
 pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
-    let read = || Reader::open(&config.journal)?.recent_records(ROWS, None, &[]);
-    let (live, unanswered) = match live(config) {
+    if !typed.watch {
+        return once(typed, config, live(config), || ());
+    }
+    let redraws = typed.output == Output::Text && said::moves_cursor();
+    let (mut shown, mut exit) = (None, Exit::Well);
+    while said::is_read() {
+        let answer = live(config);
+        let news = news(&answer);
+        if redraws {
+            exit = once(typed, config, answer, said::clear);
+        } else if shown.as_ref() != Some(&news) {
+            let time = || out(&format!("--- {}", wall::date_time(Clock::start().now().wall.0)));
+            exit = once(typed, config, answer, || (typed.output == Output::Text).then(time).unwrap_or_default());
+        }
+        shown = Some(news);
+        std::thread::sleep(WATCHED_EVERY);
+    }
+    exit
+}
+
+/// What makes an answer a new one. Figures and durations change all the time, so they do not count.
+fn news(answer: &Live) -> Option<Vec<Value>> {
+    let of = |state: &State| {
+        let findings: Vec<_> = state.findings.iter().map(|one| &one.key).collect();
+        let (proposed, route) = (state.proposal.as_ref().map(|one| &one.run), state.route.direct);
+        let State { cluster, headline, mode, root, run, harm, pauses, .. } = state;
+        json!([cluster, headline.state, mode, root, findings, run, proposed, harm, pauses, route])
+    };
+    Some(answer.as_ref()?.as_ref().ok()?.iter().map(of).collect())
+}
+
+/// Shows one answer. `begin` is called when everything is read, before the first line.
+fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> Exit {
+    let read = Reader::open(&config.journal).and_then(|reader| reader.recent_records(ROWS, None, &[]));
+    begin();
+    let (live, unanswered) = match answer {
         Some(Ok(states)) => (Some(states), None),
         other => (None, other.and_then(Result::err)),
     };
     if let Some(error @ (CallError::Stranger { .. } | CallError::OtherVersion(_))) = &unanswered {
         error_line(&format!("defib: {error}"));
     }
-    let rows = match (read(), &live) {
+    let rows = match (read, &live) {
         (Ok(page), _) => page.rows,
         // A daemon answers even if its journal cannot be read.
         (Err(_), Some(_)) => Vec::new(),
@@ -64,7 +107,12 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
     let levels = live.iter().flatten().map(|state| state.headline.state);
     let exit = Exit::of(levels, !unwatched.is_empty(), typed.strict);
     if typed.output == Output::Json {
-        return out_json(&json(&past, &rows, holder, live.as_deref())).max(exit);
+        let document = json(&past, &rows, holder, live.as_deref());
+        if !typed.watch {
+            return out_json(&document).max(exit);
+        }
+        out(&document.to_string());
+        return exit;
     }
     // Without events a daemon writes no row for days, but its sign of life is recent.
     let last_ms = rows.first().map(|row| row.at_ms).max(alive::lived_until(&config.journal));
@@ -146,8 +194,7 @@ fn last_action(past: &Past) -> Option<String> {
     Some(format!("last: {what}, {}", wall::date_time(row.at_ms)))
 }
 
-/// The daemon's own answer; none if it cannot be asked.
-fn live(config: &Config) -> Option<Result<Vec<State>, CallError>> {
+fn live(config: &Config) -> Live {
     Some(runtime().ok()?.block_on(Caller::new(&config.journal).get("status")))
 }
 

@@ -1,0 +1,127 @@
+//! The first ten minutes: `defib` alone, the help, the completions, colours, and what `init` finds by itself.
+
+use std::process::Command;
+
+use super::{DEFIB, Stage, read, said};
+
+#[test]
+fn defib_alone_says_what_to_do_next_on_this_host() {
+    let stage = Stage::new();
+    let (code, text, _) = stage.run(&[]);
+    assert!(code == 2 && text.contains("does not run") && text.contains("defib.yaml check "), "{text}");
+    let daemon = stage.daemon();
+    assert!(stage.run(&[]).1.contains("defib.yaml top "));
+    drop(daemon);
+    std::fs::remove_file(stage.path("defib.yaml")).unwrap();
+    let text = stage.run(&[]).1;
+    assert!(text.contains("\n  defib rehearse ") && text.contains("\n  defib init "), "{text}");
+}
+
+#[test]
+fn help_is_a_command_and_lists_every_command_in_a_group() {
+    let stage = Stage::new();
+    assert_eq!(stage.run(&["help", "check"]), stage.run(&["check", "--help"]));
+    let (code, text, _) = stage.run(&["help"]);
+    assert_eq!((code, &text), (0, &stage.run(&["--help"]).1));
+    let order =
+        [" LOOK", "  top ", "  audit ", " ACT", "  recover ", " SET UP", "  init ", "  completions ", "Options:"];
+    let places = order.map(|begin| text.find(&format!("\n{begin}")));
+    assert!(places[0].is_some() && places.is_sorted(), "{text}");
+    assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+}
+
+#[test]
+fn bash_completes_the_stories() {
+    let script = "source <(\"$0\" completions bash); COMP_WORDS=(defib rehearse inc); COMP_CWORD=2; \
+        _defib defib inc rehearse; echo \"${COMPREPLY[@]}\"";
+    let (_, offered, complained) = said(Command::new("bash").args(["-c", script, DEFIB]).output().unwrap());
+    assert_eq!(offered, "incident-a incident-b\n", "{complained}");
+}
+
+#[test]
+fn colour_is_chosen_by_the_flag_then_by_no_color_then_by_clicolor_force() {
+    let stage = Stage::in_an_outage();
+    for (flag, no_color, force, coloured) in [
+        ("auto", "", "", false),
+        ("auto", "", "0", false),
+        ("auto", "", "1", true),
+        ("auto", "1", "1", false),
+        ("always", "1", "", true),
+        ("never", "", "1", false),
+    ] {
+        let mut command = stage.command(&["check", "--color", flag]);
+        let (_, text, _) = said(command.envs([("NO_COLOR", no_color), ("CLICOLOR_FORCE", force)]).output().unwrap());
+        assert_eq!(text.contains("\x1b[1;31m✗"), coloured, "{flag} {no_color:?} {force:?}: {text}");
+    }
+    assert!(!stage.run(&["check", "--color", "always", "--output", "json"]).1.contains('\x1b'));
+}
+
+#[test]
+fn init_finds_the_talosconfig_and_takes_only_the_vip_from_the_clusters_kubeconfig() {
+    let stage = Stage::new();
+    let write = |file: &str, text: String| {
+        std::fs::create_dir_all(stage.path(file).parent().unwrap()).unwrap();
+        std::fs::write(stage.path(file), text).unwrap();
+    };
+    let talos =
+        |name: &str| format!("context: {name}\ncontexts: {{ {name}: {{ endpoints: [127.0.1.1, 127.0.1.2] }} }}\n");
+    let kube = |name: &str, host: &str| {
+        format!(
+            "current-context: admin@{name}\ncontexts: [{{ name: admin@{name}, context: {{ cluster: c }} }}]\n\
+             clusters: [{{ name: c, cluster: {{ server: \"https://{host}:6443\" }} }}]\n"
+        )
+    };
+    let init = |variables: &[(&str, &str)]| {
+        let mut command = stage.command(&["init", "--offline", "--output", "-"]);
+        said(command.envs(variables.iter().map(|(name, file)| (name, stage.path(file)))).output().unwrap())
+    };
+    let (code, _, complained) = init(&[]);
+    assert!(code == 2 && complained.contains("TALOSCONFIG") && complained.contains("--talosconfig"), "{complained}");
+    write(".talos/config", talos("lab"));
+    write(".kube/config", kube("lab", "127.0.1.100"));
+    let (code, text, complained) = init(&[]);
+    assert!(code == 0 && complained.contains(".talos/config"), "{complained}");
+    assert!(text.contains("\n    vip: \"127.0.1.100:6443\"") && !text.contains(".kube/config"), "{text}");
+
+    write("other", talos("prod"));
+    let text = init(&[("TALOSCONFIG", "other")]).1;
+    assert!(text.contains("name: prod") && !text.contains("\n    vip:"), "the kubeconfig is another cluster's: {text}");
+    for (host, is_vip) in [("127.0.1.200", true), ("127.0.1.2", false)] {
+        write("kube", kube("prod", host));
+        let text = init(&[("TALOSCONFIG", "other"), ("KUBECONFIG", "kube")]).1;
+        assert_eq!(text.contains(&format!("\n    vip: \"{host}:6443\"")), is_vip, "{text}");
+    }
+    let (code, _, complained) = init(&[("TALOSCONFIG", "missing")]);
+    assert!(code == 2 && complained.contains("missing"), "{complained}");
+}
+
+#[test]
+fn init_writes_once_what_check_can_read() {
+    let stage = Stage::new();
+    let talosconfig = stage.path("talosconfig");
+    let text = "context: lab\ncontexts:\n  lab:\n    endpoints: [192.0.2.1, 192.0.2.2]\n    ca: \"\"\n    crt: \"\"\n    key: \"\"\n";
+    std::fs::write(&talosconfig, text).unwrap();
+    let output = stage.path("new.yaml");
+    let init = |more: &[&str]| {
+        let mut command = stage.command(&["init", "--offline"]);
+        command.arg("--talosconfig").arg(&talosconfig).arg("--output").arg(&output);
+        command.args(more);
+        said(command.output().unwrap())
+    };
+    let (code, told, complained) = init(&[]);
+    assert_eq!(code, 0, "{complained}");
+    assert!(told.contains("defib check"), "{told}");
+    assert!(read(&output).contains("192.0.2.2") && read(&output).contains("name: lab"));
+    // An editor finds the schema beside it, without a network.
+    let named =
+        read(&output).lines().next().unwrap().strip_prefix("# yaml-language-server: $schema=").unwrap().to_owned();
+    assert_eq!(read(&stage.path(&named)), stage.run(&["config", "schema"]).1);
+    std::fs::write(&output, "mine").unwrap();
+    let (code, _, complained) = init(&[]);
+    assert!(code == 2 && complained.contains("--force"), "{complained}");
+    assert_eq!(read(&output), "mine");
+    assert_eq!(init(&["--force"]).0, 0);
+    std::fs::write(&talosconfig, "context: lab\ncontexts: {}\n").unwrap();
+    let (code, _, complained) = init(&["--force"]);
+    assert!(code == 2 && complained.contains("talosconfig:"), "{complained}");
+}
