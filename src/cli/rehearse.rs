@@ -5,9 +5,9 @@
 //! its journal, and `replay` of its recordings. Commands that would look at a cluster or act on it refuse and say why.
 //! Left out: everything that could reach a real cluster.
 
+mod list;
 mod verdict;
 
-use std::io::IsTerminal;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -18,9 +18,10 @@ use defib_engine::settings::Mode;
 use defib_engine::time::UnixMs;
 use serde_json::json;
 
-use super::{Exit, Output, complain, error_line, log, out, out_json, quoted, runtime, show};
+use super::{Exit, Output, complain, error_line, log, out_json, quoted, runtime, show};
 use crate::config::{self, Kind, Receiver};
 use crate::daemon::rehearsal::{self, Played, Rehearsal, Told};
+use crate::journal::Body;
 use crate::report::timeline::{Sentence, Timeline};
 use crate::report::{COLUMNS, line, typed, wrap};
 use crate::yaml::suggestion;
@@ -45,20 +46,21 @@ const TEXT_AT: usize = 20;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib rehearse incident-a                          an outage and its end, in about ten seconds\n  \
-    defib rehearse incident-a --mode observe           the same, and defib only says what it would do\n  \
-    defib rehearse incident-b --keep                   with the dashboard, until Ctrl-C\n  \
-    defib rehearse back-off --playbooks my-playbooks   your own playbooks, before a cluster sees them\n  \
-    defib rehearse incident-a --speed max --output json | jq .verdict\n  \
-    defib rehearse vip-lost --notify                   with messages to your phone, marked as a rehearsal\n  \
-    defib rehearse --list\n\n\
+    defib rehearse                          incident-a, in about ten seconds\n  \
+    defib rehearse --list                   all stories, by what people notice\n  \
+    defib rehearse --mode observe           defib only says what it would do\n  \
+    defib rehearse --mode ask               practise `defib approve`\n  \
+    defib rehearse incident-b --keep        with the dashboard, until Ctrl-C\n  \
+    defib rehearse --playbooks DIR          try your own playbooks\n  \
+    defib rehearse vip-lost --notify        with messages to your phone\n  \
+    defib rehearse --speed max --output json | jq .verdict\n\n\
     Nothing of it is real: a modelled cluster in virtual time, and no figure is a measurement.\n\n\
-    Exit codes: 0 the API works at the end, and defib named the cause; 1 otherwise; \
-    2 misuse, or a mistake in\n            a playbook; 4 the rehearsal was stopped early")]
+    Exit codes: 0 the API works at the end, and defib found what the story is about; 1 otherwise; \
+    2 misuse, or a mistake in a playbook; 4 the rehearsal was stopped early")]
 pub(super) struct Typed {
     /// What is rehearsed: incident-a, incident-b, back-off, vip-lost, or any fault (--list)
-    #[arg(value_name = "STORY", required_unless_present = "list")]
-    story: Option<String>,
+    #[arg(value_name = "STORY", default_value = "incident-a")]
+    story: String,
     /// List everything that can be rehearsed
     #[arg(long)]
     list: bool,
@@ -68,7 +70,7 @@ pub(super) struct Typed {
     /// A folder of playbooks that add to the shipped ones, or replace them by name
     #[arg(long, value_name = "DIR")]
     playbooks: Option<PathBuf>,
-    /// Whether defib may act on the model
+    /// Whether defib may act on the model. While it asks, time runs no faster than real time, except with --speed max
     #[arg(long, value_enum, default_value_t = May::Act)]
     mode: May,
     /// The same number gives the same rehearsal
@@ -106,7 +108,18 @@ enum Speed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum May {
     Observe,
+    Ask,
     Act,
+}
+
+impl From<May> for Mode {
+    fn from(may: May) -> Mode {
+        match may {
+            May::Observe => Mode::Observe,
+            May::Ask => Mode::Ask,
+            May::Act => Mode::Act,
+        }
+    }
 }
 
 fn speed(text: &str) -> Result<Speed, String> {
@@ -119,9 +132,9 @@ fn speed(text: &str) -> Result<Speed, String> {
 
 pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
     if typed.list {
-        return list(typed.output);
+        return list::main(typed.output);
     }
-    let name = typed.story.as_deref().unwrap_or_default();
+    let name = &typed.story;
     let Some(story) = story::named(name) else {
         let names: Vec<String> = story::all().into_iter().map(|story| story.name).collect();
         let hint = suggestion(name, names.iter().map(String::as_str));
@@ -152,7 +165,6 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
             return Exit::Misuse;
         }
     };
-    let mode = if typed.mode == May::Act { Mode::Act } else { Mode::Observe };
     let runs = |one: &&Playbook| !one.only_by_hand() && playbook::preferred(&playbooks, one).is_none();
     let armed: Vec<_> = playbooks.iter().filter(runs).map(|one| one.name.clone()).collect();
     let folder = match Folder::make(typed, &armed) {
@@ -163,7 +175,7 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
         }
     };
     let anywhere = typed.keep.then_some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-    let mut settings = world::settings(3, mode, playbooks);
+    let mut settings = world::settings(3, typed.mode.into(), playbooks);
     settings.clusters.values_mut().for_each(|cluster| cluster.armed.retain(|name| armed.contains(name)));
     if story.on_hypervisor.is_some() {
         world::ask_hypervisor(&mut settings);
@@ -227,6 +239,7 @@ fn play(typed: &Typed, rehearsal: &Rehearsal, folder: &Folder) -> Exit {
         defib: format!("defib --config {}", quoted(&folder.config())),
         timeline: (!typed.all).then(|| Timeline::new(harmless, typed.holds)),
         lines: Vec::new(),
+        proposed: None,
         verdict: None,
     };
     for line in title(rehearsal, folder) {
@@ -241,6 +254,7 @@ fn play(typed: &Typed, rehearsal: &Rehearsal, folder: &Folder) -> Exit {
             printer.raw(&format!("       the dashboard: http://{address}/ (it says that it is a model, too)"));
         }
         Told::Over(played) => printer.verdict = Some(printer.end(rehearsal, played, folder)),
+        Told::Proposed(run) => printer.proposed = Some(run.to_owned()),
         told => printer.take(at, told),
     }));
     runtime.shutdown_timeout(std::time::Duration::from_millis(100));
@@ -282,12 +296,21 @@ struct Printer {
     /// None: every line is shown as it is in the journal.
     timeline: Option<Timeline>,
     lines: Vec<serde_json::Value>,
+    /// The run that waits for an approval, until its record comes.
+    proposed: Option<String>,
     verdict: Option<Verdict>,
 }
 
 impl Printer {
     /// Takes one event: as a story for people, line by line for programs and with `--all`.
     fn take(&mut self, at: UnixMs, told: Told<'_>) {
+        if let Told::Record(record) = told
+            && let Body::Announced(one) = &record.body
+            && self.text
+            && self.proposed.take_if(|run| *run == one.run).is_some()
+        {
+            return self.ask(at, &one.run, &format!("{} on {}", one.playbook, one.node));
+        }
         if let Some(timeline) = self.timeline.as_mut().filter(|_| self.text) {
             match told {
                 Told::Cue(cue) => timeline.cue(at, cue.breaks, &cue.text),
@@ -295,7 +318,7 @@ impl Printer {
                 Told::Model(Seen::Quorum(leader)) => timeline.quorum(at, leader.as_deref()),
                 Told::Model(Seen::Waits(node, wait)) => timeline.back_off(at, node, *wait),
                 Told::Record(record) => timeline.record(record),
-                Told::Deed(_) | Told::Listening(_) | Told::Over(_) => {}
+                Told::Deed(_) | Told::Listening(_) | Told::Proposed(_) | Told::Over(_) => {}
             }
             let ready = timeline.ready(at);
             return ready.iter().for_each(|one| sentence(one, &self.defib));
@@ -309,8 +332,17 @@ impl Printer {
                     self.say(UnixMs(record.at_ms), "defib", &line.to_string());
                 }
             }
-            Told::Listening(_) | Told::Over(_) => {}
+            Told::Listening(_) | Told::Proposed(_) | Told::Over(_) => {}
         }
+    }
+
+    /// Asks for an approval at once, with a command that is never wrapped.
+    fn ask(&mut self, at: UnixMs, run: &str, what: &str) {
+        self.timeline.iter_mut().flat_map(Timeline::rest).for_each(|one| sentence(&one, &self.defib));
+        let line =
+            format!("{}  defib    proposes {what}, and waits for you. Type this in a second terminal:", when(at));
+        wrap(&line, TEXT_AT, COLUMNS).iter().for_each(|line| show(line));
+        show(&format!("\n       {} approve {run}\n", self.defib));
     }
 
     /// Prints the verdict, and the commands for a rehearsal that goes on.
@@ -321,12 +353,14 @@ impl Printer {
             let left_out = timeline.left_out;
             self.raw(&format!("{:>9}  ({left_out} smaller events are not shown; --all shows them)", ""));
         }
-        for line in verdict.lines(&self.defib) {
+        // A model that has ended takes no commands, and its folder may be gone. The steps are then those for a cluster.
+        for line in verdict.lines(if rehearsal.keep { &self.defib } else { "defib" }) {
             self.raw(&line);
         }
         if rehearsal.keep {
             let config = quoted(&folder.config());
             self.raw("\nMODEL  it goes on, a second a second, until Ctrl-C");
+            self.raw(&format!("       defib --config {config} top"));
             self.raw(&format!("       defib --config {config} explain"));
             self.raw(&format!("       defib --config {config} dashboard"));
         }
@@ -373,31 +407,19 @@ fn title(rehearsal: &Rehearsal, folder: &Folder) -> Vec<String> {
         "       Three modelled nodes in virtual time, watched by the real program. No figure is a measurement."
             .to_owned(),
         format!("       Mode {mode}, seed {seed}, {speed}. Times count from the first fault."),
+        "       Here all playbooks are allowed, also unproven ones. On your cluster only those run that you allow."
+            .to_owned(),
     ];
     let mut lines: Vec<String> = text.iter().flat_map(|line| wrap(line, 7, COLUMNS)).collect();
+    if mode == Mode::Ask && rehearsal.speed.is_some() {
+        lines.push("       While defib waits for your approval, a second takes a second.".to_owned());
+    }
     lines.push("       While it runs, you can type in a second terminal:".to_owned());
-    lines.push(format!("       defib --config {} status", quoted(&folder.config())));
+    lines.push(format!("       defib --config {} top", quoted(&folder.config())));
     lines.push("       Slower, and with files that stay:".to_owned());
     lines.push(format!("       defib rehearse {name} --speed 10 --journal DIR\n"));
     lines.push("The cluster is healthy at first. The first fault comes in a few seconds.\n".to_owned());
     lines
-}
-
-fn list(output: Output) -> Exit {
-    let stories = story::all();
-    if output == Output::Json {
-        let rows: Vec<_> = stories.iter().map(|story| json!({"story": story.name, "about": story.about})).collect();
-        return out_json(&json!({"version": crate::api::VERSION, "model": true, "stories": rows}));
-    }
-    out(crate::api::MODEL);
-    let terminal = std::io::stdout().is_terminal();
-    for story in &stories {
-        let line = format!("{:<23} {}", story.name, story.about);
-        // A program that reads the list gets one line for each story.
-        let lines = if terminal { wrap(&line, 24, COLUMNS) } else { vec![line] };
-        lines.iter().for_each(|line| out(line));
-    }
-    Exit::Well
 }
 
 /// The folder of the journal and its configuration. A temporary folder is removed on drop.
@@ -441,7 +463,7 @@ impl Drop for Folder {
 /// The configuration with which `status`, `history` and `explain` find the model's journal and socket. It has no
 /// credentials.
 fn configuration(typed: &Typed, armed: &[String]) -> Result<String, String> {
-    let mode = if typed.mode == May::Act { "act" } else { "observe" };
+    let mode = Mode::from(typed.mode);
     let mut text = format!(
         "# Written by `defib rehearse`: the way to a model's journal, for status and history, and for explain while it goes on. Nothing in it is real.\n\
          mode: {mode}\njournal: .\n"

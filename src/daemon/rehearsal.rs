@@ -90,6 +90,8 @@ pub enum Told<'a> {
     Model(&'a Seen),
     /// The program wrote this record.
     Record(&'a NewRecord),
+    /// This run waits for an operator's approval. Its record follows.
+    Proposed(&'a str),
     /// The story is over.
     Over(&'a Played),
 }
@@ -120,6 +122,8 @@ pub struct Played {
     pub headline: Option<Headline>,
     /// How to keep the story from happening again, with the command to type. `None`: there was no risk before it began.
     pub prevention: Option<String>,
+    /// The first thing that the program could not check for a while after the first cue, and why.
+    pub unchecked: Option<String>,
 }
 
 /// The time of a record, from the first cue; `None` before it.
@@ -201,6 +205,9 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
             events.iter().for_each(metrics::taken);
         }
         wake = turn(&mut driver, events, now).map(|wake| wake.max(Tick(now.mono.0 + 1)));
+        if let Some(run) = driver.status(&CLUSTER.to_owned()).and_then(|status| course.sees(status, now.mono)) {
+            tell(now.wall, Told::Proposed(&run));
+        }
         while taken < driver.ports.written
             && let Some(answer) = answered.recv().await
         {

@@ -374,3 +374,51 @@ fn a_node_that_only_defib_cannot_reach_is_left_alone() {
     assert_eq!((code, told["verdict"]["actions"].as_array().unwrap().len()), (0, 0), "{:#}", told["verdict"]);
     assert!(told["lines"].to_string().contains("vip-hidden"), "{told:#}");
 }
+
+#[test]
+fn without_a_story_it_is_incident_a_and_in_mode_ask_nothing_runs_unless_it_is_approved() {
+    let (code, told) = rehearse(&["--mode", "ask"]);
+    assert_eq!((code, told["story"].as_str(), told["mode"].as_str()), (0, Some("incident-a"), Some("ask")));
+    assert!(told["verdict"]["actions"] == serde_json::json!([]) && told["lines"].to_string().contains("proposed for"));
+}
+
+#[test]
+fn an_approval_is_practised_with_the_command_as_it_is_printed() {
+    // At this speed the whole story would be over before the command is typed.
+    let mut command = Command::new(DEFIB);
+    command.args(["rehearse", "vip-lost", "--mode", "ask", "--speed", "100000"]);
+    let mut child = Daemon(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
+    let mut lines =
+        std::io::BufRead::lines(std::io::BufReader::new(child.0.stdout.take().unwrap())).map(Result::unwrap);
+    let printed = lines.find(|line| line.contains(" approve R-")).unwrap();
+    let typed = |line: &str| {
+        said(Command::new("sh").args(["-c", &format!("defib() {{ \"$0\" \"$@\"; }}; {line}"), DEFIB]).output().unwrap())
+    };
+    // Steps name `check`, which cannot look at a model.
+    let (code, text, _) = typed(&format!("{} check", printed.split(" approve ").next().unwrap()));
+    assert!(code == 1 && text.contains("MODEL") && text.contains("OUTAGE"), "{text}");
+    let (code, text, complained) = typed(&printed);
+    assert_eq!(code, 0, "{text}{complained}");
+    let rest = lines.collect::<Vec<_>>().join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(rest.contains("ran revive-vip on cp") && rest.contains("(an unproven playbook)"), "{rest}");
+    assert!(child.0.wait().unwrap().success());
+}
+
+#[test]
+fn stories_are_listed_by_what_people_notice() {
+    let listed = rehearse(&["--list"]).1;
+    let stories = listed["stories"].as_array().unwrap();
+    let mut groups: Vec<&str> = stories.iter().map(|one| one["looks"].as_str().unwrap()).collect();
+    groups.dedup();
+    assert_eq!(groups, ["down", "flapping", "refused", "brief", "unnoticed"]);
+    let looks = |name: &str| stories.iter().find(|one| one["story"] == name).unwrap()["looks"].as_str().unwrap();
+    assert_eq!(["incident-a", "incident-b", "wrong-clock"].map(looks), ["down", "flapping", "unnoticed"]);
+}
+
+#[test]
+fn a_summary_names_what_defib_saw_or_could_not_check_even_without_an_incident() {
+    for (story, cause) in [("wrong-clock", "cause the clock of cp1"), ("hypervisor-hung", "defib could not check")] {
+        let (_, text, _) = said(Command::new(DEFIB).args(["rehearse", story, "--speed", "max"]).output().unwrap());
+        assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(cause), "{text}");
+    }
+}

@@ -35,6 +35,18 @@ pub(super) struct Verdict {
     /// The nodes on which each finding was open.
     #[serde(skip)]
     nodes: BTreeMap<String, BTreeSet<String>>,
+    /// The findings since the first fault, in order. Advice is left out.
+    #[serde(skip)]
+    seen: Vec<String>,
+    /// The first thing that defib could not check for a while, and why.
+    #[serde(skip)]
+    unchecked: Option<String>,
+    /// Those of `playbooks` that were tested only in simulation.
+    #[serde(skip)]
+    unproven: BTreeSet<String>,
+    /// defib announced or proposed a run.
+    #[serde(skip)]
+    announced: bool,
     /// The findings that the story is about.
     #[serde(skip)]
     about: &'static [&'static str],
@@ -119,6 +131,10 @@ impl Verdict {
             roots: Vec::new(),
             playbooks: BTreeMap::new(),
             nodes: BTreeMap::new(),
+            seen: Vec::new(),
+            unchecked: played.unchecked.clone(),
+            unproven: BTreeSet::new(),
+            announced: false,
             about: story.named,
             not_named: story.named.to_vec(),
             actions: Vec::new(),
@@ -160,9 +176,12 @@ impl Verdict {
                 let nodes = self.nodes.entry(name.clone()).or_default();
                 nodes.extend(Some(&finding.scope).filter(|scope| *scope != "cluster").cloned());
                 self.not_named.retain(|wanted| wanted != name);
-                let outage = defib_engine::diagnosis::rule(name).is_some_and(|rule| rule.class.hurts());
-                if outage {
+                let class = defib_engine::diagnosis::rule(name).map(|rule| rule.class);
+                if class.is_some_and(|class| class.hurts()) {
                     self.detected_ms.get_or_insert(after_ms);
+                }
+                if class != Some(Class::Advice) && !self.seen.contains(name) {
+                    self.seen.push(name.clone());
                 }
             }
             Body::Incident(Incident { root: Some(finding), root_scope: Some(scope), .. }) => {
@@ -178,8 +197,11 @@ impl Verdict {
                 *self.holds.entry(hold.check.clone()).or_default() += 1;
             }
             Body::Decision(one) => {
-                self.playbooks.insert(one.run.clone(), format!("{} on {}", one.playbook, one.node));
+                let playbook = format!("{} on {}", one.playbook, one.node);
+                self.unproven.extend(one.unproven.then(|| playbook.clone()));
+                self.playbooks.insert(one.run.clone(), playbook);
             }
+            Body::Announced(_) => self.announced = true,
             Body::Outcome(acted) if !acted.is_evidence() => {
                 let Acted { run, action, outcome, .. } = acted;
                 let playbook = self.playbooks.get(run).unwrap_or(action).clone();
@@ -204,7 +226,10 @@ impl Verdict {
     /// The end of the story, for people. `defib` is the command that calls this program again.
     pub(super) fn lines(&self, defib: &str) -> Vec<String> {
         let mut rows: Vec<(&str, String)> = vec![("cause", self.cause())];
-        let acts = |one: &Action| format!("ran {}. It ended at {}: {}", one.playbook, human(one.after_ms), one.outcome);
+        let acts = |Action { playbook, outcome, after_ms, .. }: &Action| {
+            let unproven = if self.unproven.contains(playbook) { " (an unproven playbook)" } else { "" };
+            format!("ran {playbook}{unproven}. It ended at {}: {outcome}", human(*after_ms))
+        };
         rows.extend(self.actions.iter().map(|one| ("defib", acts(one))));
         rows.extend(self.led_past_ms.map(|after| {
             ("defib", format!("named a node whose API worked while the VIP failed, first at {}", human(after)))
@@ -212,6 +237,7 @@ impl Verdict {
         if self.actions.is_empty() && self.led_past_ms.is_none() {
             let why = match (self.mode.as_str(), self.lost, self.restored_ms) {
                 ("observe", ..) => "nothing, in mode observe",
+                ("ask", ..) if self.announced => "nothing: nobody approved what it proposed",
                 (_, true, Some(_)) => "nothing: the API came back before a playbook could run",
                 _ => "nothing",
             };
@@ -246,11 +272,17 @@ impl Verdict {
     }
 
     fn cause(&self) -> String {
-        let Some(Root { finding, after_ms, .. }) = self.root() else {
-            return "none was named".to_owned();
+        // What hurts nobody is no incident, and has no root.
+        let seen = self.seen.iter().find(|name| self.about.contains(&name.as_str())).or(self.seen.first());
+        let Some(finding) = self.root().map(|root| &root.finding).or(seen) else {
+            return match (&self.unchecked, self.lost) {
+                (Some(unchecked), _) => format!("none was named. {unchecked}"),
+                (None, false) => "none was named: defib saw nothing wrong, and people noticed nothing".to_owned(),
+                (None, true) => "none was named: defib saw nothing wrong".to_owned(),
+            };
         };
         let nodes: Vec<&str> = self.nodes.get(finding).into_iter().flatten().map(String::as_str).collect();
-        format!("{}; named {} after the first fault", titled(finding, &nodes), human(*after_ms))
+        titled(finding, &nodes)
     }
 
     /// When the API worked again, and how long it failed.
@@ -333,15 +365,15 @@ fn count(of: usize, what: &str) -> String {
 /// How long after `counted_at` the API worked again for good, and how long it failed in all. None: it never worked
 /// again. Zero: it already worked at `counted_at`.
 fn service(turns: &[(Duration, bool)], ended: Duration, counted_at: Duration) -> (Option<Duration>, Duration) {
-    let mut away = Duration::ZERO;
-    for (number, (from, served)) in turns.iter().enumerate() {
-        let until = turns.get(number + 1).map_or(ended, |(until, _)| *until);
-        if !served {
-            away += until.saturating_sub(*from);
-        }
-    }
+    let away = outages(turns, ended).sum();
     let back = turns.last().filter(|(_, served)| *served).map(|(at, _)| at.saturating_sub(counted_at));
     (back, away)
+}
+
+/// How long each outage of the API lasted.
+pub(super) fn outages(turns: &[(Duration, bool)], ended: Duration) -> impl Iterator<Item = Duration> {
+    let ends = turns.iter().skip(1).map(|(at, _)| *at).chain([ended]);
+    turns.iter().zip(ends).filter(|((_, served), _)| !served).map(|((from, _), until)| until.saturating_sub(*from))
 }
 
 fn ratio(ours: Duration, alone: Duration) -> Option<f64> {
@@ -366,7 +398,15 @@ mod tests {
 
     fn played(end: End, service: &[(u32, bool)], records: Vec<NewRecord>) -> Played {
         let service = service.iter().map(|(at, served)| (SECOND * *at, *served)).collect();
-        Played { end, ended: Tick(600_000).since(Tick(0)), service, records, headline: None, prevention: None }
+        Played {
+            end,
+            ended: Tick(600_000).since(Tick(0)),
+            service,
+            records,
+            headline: None,
+            prevention: None,
+            unchecked: None,
+        }
     }
 
     #[test]
@@ -385,8 +425,9 @@ mod tests {
         assert!(verdict.ok && verdict.exit() == Exit::Well, "{verdict:?}");
         assert_eq!((verdict.restored_ms, verdict.alone_restored_ms), (Some(10_000), Some(100_000)));
         assert_eq!((verdict.ratio, verdict.away_ms, verdict.actions.len()), (Some(10.0), 354_000, 1));
+        assert_eq!(verdict.roots[0].after_ms, 3_000);
         let text = verdict.lines("defib").join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
-        let cause = format!("cause {}; named 3.0 s after the first fault", titled("vip-lost", &[]));
+        let cause = format!("cause {} defib ran", titled("vip-lost", &[]));
         assert!(text.contains("(10.0 times as long)") && text.contains(&cause), "{text}");
     }
 

@@ -1,7 +1,10 @@
 //! The progress of a rehearsal: the place in its story, its speed, its end, and its result.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use defib_engine::finding::FindingKey;
+use defib_engine::status::Status;
 use defib_engine::time::Tick;
 use tokio::time::Instant;
 
@@ -20,6 +23,8 @@ const GIVES_UP_AFTER: Duration = Duration::from_secs(1_200);
 const SETTLES_WITHIN: Duration = Duration::from_secs(360);
 /// The most records that are kept for the result.
 const RECORDS_MAX: usize = 20_000;
+/// What is unknown for less time than this is not worth a word.
+const UNCHECKED_FOR: Duration = Duration::from_secs(10);
 /// Shorter waits are skipped, because timers are not exact enough for them.
 const WAIT_MIN: Duration = Duration::from_millis(2);
 
@@ -27,6 +32,13 @@ const WAIT_MIN: Duration = Duration::from_millis(2);
 pub(super) struct Course {
     story: Story,
     speed: Option<f64>,
+    /// A person watches, and needs time to approve a run.
+    watched: bool,
+    /// The run that waits for an approval.
+    proposed: Option<String>,
+    /// The conditions that are unknown, and since when.
+    unknown: BTreeMap<FindingKey, Tick>,
+    unchecked: Option<String>,
     pub(super) first: Tick,
     given: usize,
     /// A real time and the virtual time that belongs to it, from the last change of the speed.
@@ -52,6 +64,10 @@ impl Course {
         Course {
             story,
             speed,
+            watched: speed.is_some(),
+            proposed: None,
+            unknown: BTreeMap::new(),
+            unchecked: None,
             first,
             given: 0,
             since: (Instant::now(), first),
@@ -68,9 +84,34 @@ impl Course {
         self.story.cues.get(self.given).map(|cue| self.first + cue.at)
     }
 
+    /// Virtual seconds in a real one now: at most one while a person is asked.
+    fn pace(&self) -> Option<f64> {
+        if self.watched && self.proposed.is_some() { Some(self.speed.unwrap_or(1.0).min(1.0)) } else { self.speed }
+    }
+
+    /// Follows what the program knows. Returns a run that it has just proposed.
+    pub(super) fn sees(&mut self, status: &Status, now: Tick) -> Option<String> {
+        if self.unchecked.is_none() {
+            self.unknown.retain(|key, _| status.unknown.iter().any(|one| one.key == *key));
+            for one in &status.unknown {
+                let since = *self.unknown.entry(one.key.clone()).or_insert(now);
+                if since >= self.first && now.since(since) >= UNCHECKED_FOR && self.unchecked.is_none() {
+                    let FindingKey { rule, subject, .. } = &one.key;
+                    self.unchecked = Some(format!("defib could not check {rule} on {subject}: {}", one.why));
+                }
+            }
+        }
+        let proposed = status.proposal.as_ref().map(|one| &one.run);
+        if proposed == self.proposed.as_ref() {
+            return None;
+        }
+        (self.proposed, self.since) = (proposed.cloned(), (Instant::now(), now.max(self.first)));
+        self.proposed.clone()
+    }
+
     /// The real time for a virtual one. `None`: at once.
     fn moment(&self, tick: Tick) -> Option<Instant> {
-        let speed = self.speed.filter(|_| tick > self.first)?;
+        let speed = self.pace().filter(|_| tick > self.first)?;
         let (real, from) = self.since;
         Some(real + Duration::try_from_secs_f64(tick.since(from).as_secs_f64() / speed).unwrap_or_default())
     }
@@ -87,7 +128,7 @@ impl Course {
     pub(super) fn reached(&self, now: Tick, next: Tick) -> Tick {
         let (real, from) = self.since;
         let passed = |speed: f64| Duration::try_from_secs_f64(real.elapsed().as_secs_f64() * speed).unwrap_or_default();
-        self.speed.map_or(now, |speed| (from + passed(speed)).clamp(now, next))
+        self.pace().map_or(now, |speed| (from + passed(speed)).clamp(now, next))
     }
 
     /// Applies the cues that are due, and returns them.
@@ -164,6 +205,7 @@ impl Course {
 
     pub(super) fn played(&self, end: End, now: Tick) -> Played {
         let (service, records) = (self.service.clone(), self.records.clone());
-        Played { end, ended: now.since(self.first), service, records, headline: None, prevention: None }
+        let (ended, unchecked) = (now.since(self.first), self.unchecked.clone());
+        Played { end, ended, service, records, headline: None, prevention: None, unchecked }
     }
 }
