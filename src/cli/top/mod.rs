@@ -101,8 +101,11 @@ async fn show(mut screen: Screen, config: &Config) -> io::Result<()> {
     }
 }
 
+/// The daemon's states, and its records since the last answer.
+type Heard = Result<(Vec<State>, Vec<Record>), CallError>;
+
 /// Asks the daemon for its states and its new records, one question at a time.
-async fn ask(caller: Caller, tell: mpsc::Sender<Result<(Vec<State>, Vec<Record>), CallError>>) {
+async fn ask(caller: Caller, tell: mpsc::Sender<Heard>) {
     let (mut process, mut after) = (String::new(), 0);
     loop {
         let began = Instant::now();
