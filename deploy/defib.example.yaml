@@ -53,15 +53,31 @@ thresholds:
 
 # Example: who is told of an outage, and of what defib does about it: up to 16 receivers. `defib notify test` tries them. Default: none.
 notify:
-  # `name` is a name of your choice. `to` is what the receiver understands: ntfy, webhook, alertmanager or heartbeat.
+  # `name` is a name of your choice. `to` is what the receiver understands: ntfy, slack, discord, teams, telegram, pagerduty,
+  # webhook, alertmanager, heartbeat or command. docs/notifications.md explains each.
   - name: phone
     to: ntfy
-    # Required: a file whose first line is the address, such as https://ntfy.sh/TOPIC. The address itself never stands in this file.
+    # Required, except for a command: a file whose first line is the address, such as https://ntfy.sh/TOPIC. The address itself never stands in this file.
     url-file: secrets/ntfy-url
     # A file whose first line is a token. defib sends it as `Authorization: Bearer`. Default: no token.
     token-file: secrets/ntfy-token
-    # When only an outage, and what needs you, makes a sound. For ntfy and webhook. Default: never.
+    # When only an outage, and what needs you, makes a sound. For ntfy, discord, telegram, webhook and command. Default: never.
     quiet: { from: 22:00, to: 07:00, offset: "+01:00" }
+    # For ntfy: a file with the address of a second topic. The button "I have seen it" writes there. Default: no button.
+    seen-url-file: secrets/ntfy-seen-url
+    # Up to three names, which get a button each. Default: one button without a name.
+    people: [Kim, Ann]
+  - { name: ops, to: slack, url-file: secrets/slack-url }
+  # The address is https://api.telegram.org/botTOKEN. `chat` is the chat's id.
+  - { name: group, to: telegram, url-file: secrets/telegram-url, chat: "-1001234567890" }
+  # The address is https://events.pagerduty.com/v2/enqueue, and the token is the integration key.
+  - { name: on-call, to: pagerduty, url-file: secrets/pagerduty-url, token-file: secrets/pagerduty-key }
+  - name: mail
+    to: command
+    # The program and its arguments. No shell reads them.
+    command: [/usr/sbin/sendmail, -i, ops@example.org]
+    # What the program reads: text, json or mail. Default: text.
+    input: mail
   - name: bot
     to: webhook
     # A file that systemd hands over: `LoadCredential=webhook-url:/etc/defib/webhook-url` in the unit.

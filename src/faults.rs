@@ -130,8 +130,11 @@ pub(crate) fn of_receiver(config: &Config, to: &Receiver) -> Vec<Fault> {
         file::read(named, 0).map_err(|error| unusable(error.into()))?;
         said(notify::authority_fault(named))
     };
-    let files: [(Option<&PathBuf>, &Check<'_>); 4] = [
-        (Some(&to.url), &address),
+    let program = to.command.first().map(PathBuf::from);
+    let files: [(Option<&PathBuf>, &Check<'_>); 6] = [
+        (to.url.as_ref(), &address),
+        (to.seen_url.as_ref(), &address),
+        (program.as_ref(), &|named| said(notify::program_fault(named))),
         (to.token.as_ref(), &|named| line(named, Use::Token).map(drop)),
         (to.secret.as_ref(), &|named| line(named, Use::Text).map(drop)),
         (to.ca.as_ref(), &authority),

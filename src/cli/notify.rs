@@ -6,7 +6,7 @@ use super::{Exit, error_line, runtime, sentence};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::journal::{Event, Notice};
-use crate::notify::{SendError, tell};
+use crate::notify::{SendError, seen, tell};
 use crate::shown::escaped;
 
 #[derive(Debug, clap::Args)]
@@ -57,16 +57,23 @@ async fn test(config: &Config) -> Exit {
             Ok(said) if said.is_empty() => sentence(&format!("✓ {name} took it")),
             Ok(said) => sentence(&format!("✓ {name} took it, and says: {}", escaped(&said))),
             Err(error) => {
-                let said = match &error {
-                    SendError::Answered { said, .. } | SendError::Unconfirmed { said, .. } if !said.is_empty() => {
-                        format!(" (it says: {})", escaped(said))
-                    }
-                    _ => String::new(),
-                };
-                sentence(&format!("✗ {name} did not take it: {error}{said}"));
+                sentence(&format!("✗ {name} did not take it: {}", why(&error)));
                 exit = Exit::CannotTell;
+            }
+        }
+        if to.seen_url.is_some() {
+            match seen::try_topic(to).await {
+                Ok(()) => sentence(&format!("✓ {name}: defib can read the topic of `seen-url-file`")),
+                Err(error) => {
+                    sentence(&format!("✗ {name}: defib cannot read the topic of `seen-url-file`: {}", why(&error)));
+                    exit = Exit::CannotTell;
+                }
             }
         }
     }
     exit
+}
+
+fn why(error: &SendError) -> String {
+    if error.said().is_empty() { error.to_string() } else { format!("{error} (it says: {})", escaped(error.said())) }
 }

@@ -19,7 +19,7 @@ use defib_engine::time::UnixMs;
 use serde_json::json;
 
 use super::{Exit, Output, complain, error_line, log, out_json, quoted, runtime, show};
-use crate::config::{self, Kind, Receiver};
+use crate::config::{self, Receiver};
 use crate::daemon::rehearsal::{self, Played, Rehearsal, Told};
 use crate::journal::Body;
 use crate::report::timeline::{Sentence, Timeline};
@@ -85,7 +85,7 @@ pub(super) struct Typed {
     /// Go on after the end, in real time, until Ctrl-C
     #[arg(long)]
     keep: bool,
-    /// Send messages about it to the phones and webhooks under `notify:` in your defib.yaml. They say REHEARSAL
+    /// Send messages about it to the receivers under `notify:` in your defib.yaml. They say REHEARSAL
     #[arg(long)]
     notify: bool,
     /// Also tell which playbooks are blocked, and by what
@@ -219,13 +219,12 @@ fn receivers(typed: &Typed, file: &Path) -> Result<Vec<Receiver>, String> {
         );
     }
     let config = config::read_without_clusters(file).map_err(|problems| problems.to_string())?;
-    let tells = |one: &Receiver| matches!(one.kind, Kind::Ntfy | Kind::Webhook);
-    let receivers: Vec<Receiver> = config.notify.iter().filter(|one| tells(one)).cloned().collect();
+    let receivers: Vec<Receiver> = config.notify.iter().filter_map(Receiver::rehearsed).collect();
     if let Some(fault) = receivers.iter().find_map(|one| faults::of_receiver(&config, one).into_iter().next()) {
         return Err(fault.to_string());
     }
     if receivers.is_empty() {
-        return Err(format!("defib: {} names no `ntfy` and no `webhook` under `notify:`", file.display()));
+        return Err(format!("defib: {} names no receiver that people read under `notify:`", file.display()));
     }
     Ok(receivers)
 }

@@ -86,7 +86,11 @@ pub(super) const FILE: &[Key] = &[
         Word(|| metrics::SIZES.map(|(word, _)| word).to_vec()),
         "`full` adds histograms of the probes, every limit and every block; `compact` if left out",
     ),
-    key("names", List(&Text, read::NAMES_MAX), "further host names under which a proxy reaches the dashboard"),
+    key(
+        "names",
+        List(&Text, read::NAMES_MAX),
+        "further host names under which a proxy reaches the dashboard. Messages link to the first one",
+    ),
     key(
         "playbooks",
         Text,
@@ -166,11 +170,48 @@ pub(super) const DISRUPTIVE: &[Key] = &[
 pub(super) const RECEIVER: &[Key] = &[
     required("name", Name, "a name of your choice"),
     required("to", Word(|| notify::KINDS.map(|(word, _)| word).to_vec()), "what the receiver understands"),
-    required("url-file", Text, "a file whose first line is the address; never the address itself"),
-    key("token-file", Text, "a file whose first line is a token, sent as `Authorization: Bearer`"),
+    key(
+        "url-file",
+        Text,
+        "a file whose first line is the address; never the address itself. Required, except for a command",
+    ),
+    key(
+        "token-file",
+        Text,
+        "a file whose first line is a token, sent as `Authorization: Bearer`. Required for PagerDuty: its integration key",
+    ),
     key("secret-file", Text, "a file whose first line is a secret that signs what a webhook is sent"),
     key("ca", Text, "the CA of the receiver's certificate; those that this host trusts if left out"),
-    key("quiet", Map(QUIET), "for ntfy and webhooks: the hours when only an outage, and what needs you, makes a sound"),
+    key(
+        "quiet",
+        Map(QUIET),
+        "for ntfy, Discord, Telegram, webhooks and commands: the hours when only an outage, and what needs you, makes a sound",
+    ),
+    key(
+        "seen-url-file",
+        Text,
+        "for ntfy: a file whose first line is the address of a second topic. The button *I have seen it* writes there, and defib reads it",
+    ),
+    key(
+        "people",
+        List(&Text, notify::PEOPLE_MAX),
+        "with `seen-url-file`: names that get a button each; one button without a name if left out",
+    ),
+    key(
+        "chat",
+        Form("^(-?[0-9]+|@[A-Za-z0-9_]+)$"),
+        "required for Telegram: the chat's id in quotes, or `\"@CHANNEL\"`",
+    ),
+    key(
+        "command",
+        List(&Text, notify::WORDS_MAX),
+        "required for a command: the program and its arguments. No shell reads them",
+    ),
+    key(
+        "input",
+        Word(|| notify::INPUTS.map(|(word, _)| word).to_vec()),
+        "for a command: the form in which the program reads the message; `text` if left out",
+    ),
 ];
 
 pub(super) const QUIET: &[Key] = &[

@@ -42,7 +42,7 @@ pub use lifeline::{Kubeconfig, Lifeline};
 pub use logs::Logs;
 pub use metrics::MetricsListen;
 pub use notify::CREDENTIALS;
-pub use notify::{Kind, Receiver};
+pub use notify::{Input, Kind, Receiver};
 pub use read::set_disruptive;
 pub use read::{Armed, Draft, in_spite_of_mistakes, read, read_without_clusters, text};
 pub use schema::schema;

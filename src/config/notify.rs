@@ -3,13 +3,17 @@
 //! ```yaml
 //! notify:
 //!   - name: phone
-//!     to: ntfy                      # webhook | ntfy | alertmanager | heartbeat
+//!     to: ntfy                      # see `KINDS`
 //!     url-file: ntfy-url            # a file whose first line is the address; never the address itself
 //!                                   # $CREDENTIALS_DIRECTORY/NAME: a credential from systemd
 //!     token-file: ntfy-token        # sent as `Authorization: Bearer`; optional
 //!     secret-file: webhook-secret   # signs the messages to a webhook; without it they are not signed
 //!     ca: pki/ntfy-ca.crt           # the default is the public CAs of the web
 //!     quiet: { from: 22:00, to: 07:00, offset: "+01:00" }
+//!     seen-url-file: ntfy-seen-url  # the topic to which the button "I have seen it" writes
+//!     people: [Kim, Ann]            # a button for each
+//!   - { name: chat, to: telegram, url-file: telegram-url, chat: "-1001234567890" }
+//!   - { name: mail, to: command, command: [/usr/sbin/sendmail, -i, ops@example.org], input: mail }
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -23,22 +27,43 @@ use super::maintenance;
 pub(super) const RECEIVERS_MAX: usize = 16;
 /// The folder in which systemd keeps a service's credentials. Only the service knows its path.
 pub const CREDENTIALS: &str = "$CREDENTIALS_DIRECTORY";
-pub(super) const KINDS: [(&str, Kind); 4] = [
+pub(super) const KINDS: [(&str, Kind); 10] = [
     ("webhook", Kind::Webhook),
     ("ntfy", Kind::Ntfy),
     ("alertmanager", Kind::Alertmanager),
     ("heartbeat", Kind::Heartbeat),
+    ("slack", Kind::Slack),
+    ("discord", Kind::Discord),
+    ("teams", Kind::Teams),
+    ("telegram", Kind::Telegram),
+    ("pagerduty", Kind::PagerDuty),
+    ("command", Kind::Command),
+];
+pub(super) const INPUTS: [(&str, Input); 3] = [("text", Input::Text), ("json", Input::Json), ("mail", Input::Mail)];
+/// ntfy shows three buttons at most.
+pub(super) const PEOPLE_MAX: usize = 3;
+pub(super) const WORDS_MAX: usize = 64;
+/// The keys that only some receivers take. A key without effect is a mistake, and is reported.
+const ONLY_FOR: [(&str, &[Kind]); 8] = [
+    ("secret-file", &[Kind::Webhook]),
+    ("quiet", &[Kind::Webhook, Kind::Ntfy, Kind::Discord, Kind::Telegram, Kind::Command]),
+    ("token-file", &[Kind::Webhook, Kind::Ntfy, Kind::Alertmanager, Kind::Heartbeat, Kind::PagerDuty]),
+    ("seen-url-file", &[Kind::Ntfy]),
+    ("people", &[Kind::Ntfy]),
+    ("chat", &[Kind::Telegram]),
+    ("command", &[Kind::Command]),
+    ("input", &[Kind::Command]),
 ];
 
 /// A receiver of messages.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Receiver {
     /// Its name, unique in the file.
     pub name: String,
     /// The protocol that it uses.
     pub kind: Kind,
-    /// The file whose first line is its URL.
-    pub url: PathBuf,
+    /// The file whose first line is its URL; none for a command.
+    pub url: Option<PathBuf>,
     /// The file whose first line is the token that it expects.
     pub token: Option<PathBuf>,
     /// The file whose first line is the secret that signs messages to a webhook.
@@ -47,12 +72,45 @@ pub struct Receiver {
     pub ca: Option<PathBuf>,
     /// The hours in which only urgent messages make a sound.
     pub quiet: Option<Maintenance>,
+    /// For ntfy: the file whose first line is the URL of the topic to which the button "I have seen it" writes.
+    pub seen_url: Option<PathBuf>,
+    /// For ntfy: who gets a button of their own.
+    pub people: Vec<String>,
+    /// For Telegram: the chat's id, or `@` and a channel's name.
+    pub chat: String,
+    /// For a command: the program and its arguments.
+    pub command: Vec<String>,
+    /// For a command: what it reads.
+    pub input: Input,
+    /// The host name in the link "I have seen it": the first of `names`.
+    pub proxy: Option<String>,
+}
+
+impl Receiver {
+    /// The receiver as a rehearsal uses it; none if it is only for real clusters. No proxy leads to a rehearsal.
+    #[must_use]
+    pub fn rehearsed(&self) -> Option<Receiver> {
+        (!matches!(self.kind, Kind::Alertmanager | Kind::Heartbeat)).then(|| Receiver { proxy: None, ..self.clone() })
+    }
+}
+
+/// What a command reads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Input {
+    /// The title on the first line, then the text.
+    #[default]
+    Text,
+    /// What a webhook gets.
+    Json,
+    /// An e-mail without addresses.
+    Mail,
 }
 
 /// The protocol of a receiver.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
     /// Signed JSON.
+    #[default]
     Webhook,
     /// The API of ntfy.
     Ntfy,
@@ -60,6 +118,18 @@ pub enum Kind {
     Alertmanager,
     /// Signs of life, in the form of healthchecks.io.
     Heartbeat,
+    /// An incoming webhook of Slack.
+    Slack,
+    /// A webhook of Discord.
+    Discord,
+    /// A workflow of Microsoft Teams.
+    Teams,
+    /// Telegram's Bot API.
+    Telegram,
+    /// PagerDuty's Events API, version 2.
+    PagerDuty,
+    /// A program on this host.
+    Command,
 }
 
 impl Kind {
@@ -71,41 +141,101 @@ impl Kind {
 }
 
 /// Reads the list. Receivers that cannot be read are left out, and reported to `walk`.
-pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path) -> Vec<Receiver> {
+pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path, proxy: Option<&String>) -> Vec<Receiver> {
     let items = walk.list_up_to(node, "notify", RECEIVERS_MAX).unwrap_or_default();
     let read = items.iter().filter_map(|item| Some((receiver(walk, item, folder)?, item.place)));
     let read: Vec<_> = read.collect();
     walk.unique("receiver", read.iter().map(|(one, place)| (&one.name, *place)));
-    read.into_iter().map(|(one, _)| one).collect()
+    read.into_iter().map(|(one, _)| Receiver { proxy: proxy.cloned(), ..one }).collect()
 }
 
 fn receiver(walk: &Walk<'_>, node: &Node, folder: &Path) -> Option<Receiver> {
     let map = walk.map(node, "a receiver", &names(keys::RECEIVER))?;
     let name = walk.required(&map, "name").and_then(|node| walk.name(node, "name"));
-    let kind = walk.required(&map, "to").and_then(|node| {
-        let find = |text: &str| KINDS.iter().find(|(word, _)| *word == text).map(|(_, kind)| *kind);
-        walk.word(node.place, walk.text(node, "to")?, "to", find, KINDS.iter().map(|(word, _)| *word))
-    });
-    walk.required(&map, "url-file");
+    let kind = walk.required(&map, "to").and_then(|node| word(walk, node, "to", &KINDS));
+    let needed: &[&str] = match kind {
+        Some(Kind::Command) => &["command"],
+        Some(Kind::Telegram) => &["url-file", "chat"],
+        Some(Kind::PagerDuty) => &["url-file", "token-file"],
+        _ => &["url-file"],
+    };
+    for key in needed {
+        walk.required(&map, key);
+    }
     let url = file(walk, &map, "url-file", folder);
     let receiver = Receiver {
         name: name?,
         kind: kind?,
-        url: url?,
+        url,
         token: file(walk, &map, "token-file", folder),
         secret: file(walk, &map, "secret-file", folder),
         ca: file(walk, &map, "ca", folder),
         quiet: map.get("quiet").and_then(|node| maintenance::hours(walk, node)),
+        seen_url: file(walk, &map, "seen-url-file", folder),
+        people: map.get("people").map_or_else(Vec::new, |node| texts(walk, node, "people", PEOPLE_MAX)),
+        chat: map.get("chat").and_then(|node| chat(walk, node)).unwrap_or_default(),
+        command: map.get("command").map_or_else(Vec::new, |node| command(walk, node, folder)),
+        input: map.get("input").and_then(|node| word(walk, node, "input", &INPUTS)).unwrap_or_default(),
+        proxy: None,
     };
-    // A key without effect is a mistake, and is reported.
-    let only = [("secret-file", &[Kind::Webhook][..]), ("quiet", &[Kind::Webhook, Kind::Ntfy])];
-    for (key, kinds) in only {
+    without_effect(walk, &map, &receiver);
+    Some(receiver)
+}
+
+fn without_effect(walk: &Walk<'_>, map: &Map<'_>, receiver: &Receiver) {
+    for (key, kinds) in ONLY_FOR {
         if let Some(node) = map.get(key).filter(|_| !kinds.contains(&receiver.kind)) {
-            let kinds: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
-            walk.problem(node.place, format!("{key} is only for {}", kinds.join(" and ")));
+            let mut names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
+            let last = names.pop().unwrap_or_default();
+            let others = if names.is_empty() { String::new() } else { names.join(", ") + " and " };
+            walk.problem(node.place, format!("{key} is only for {others}{last}"));
         }
     }
-    Some(receiver)
+    for key in ["url-file", "ca"] {
+        if let Some(node) = map.get(key).filter(|_| receiver.kind == Kind::Command) {
+            walk.problem(node.place, format!("a command takes no {key}: its program has its own configuration"));
+        }
+    }
+    if let Some(node) = map.get("people").filter(|_| receiver.kind == Kind::Ntfy && map.get("seen-url-file").is_none())
+    {
+        walk.problem(node.place, "people needs seen-url-file: their buttons write to that topic".to_owned());
+    }
+    if let Some(node) = map.get("seen-url-file").filter(|_| receiver.url.is_some() && receiver.seen_url == receiver.url)
+    {
+        walk.problem(node.place, "seen-url-file names a second topic, not that of url-file".to_owned());
+    }
+}
+
+fn word<T: Copy>(walk: &Walk<'_>, node: &Node, key: &str, words: &[(&'static str, T)]) -> Option<T> {
+    let find = |text: &str| words.iter().find(|(word, _)| *word == text).map(|(_, value)| *value);
+    walk.word(node.place, walk.text(node, key)?, key, find, words.iter().map(|(word, _)| *word))
+}
+
+fn texts(walk: &Walk<'_>, node: &Node, key: &str, most: usize) -> Vec<String> {
+    let items = walk.list_up_to(node, key, most).unwrap_or_default();
+    items.iter().filter_map(|item| walk.text(item, &format!("each entry of {key}"))).map(str::to_owned).collect()
+}
+
+fn chat(walk: &Walk<'_>, node: &Node) -> Option<String> {
+    let text = walk.text(node, "chat")?;
+    let channel = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    if text.parse::<i64>().is_err() && !text.strip_prefix('@').is_some_and(channel) {
+        walk.problem(node.place, "chat is a chat's id, such as \"-1001234567890\", or \"@CHANNEL\"".to_owned());
+    }
+    Some(text.to_owned())
+}
+
+/// A program with a slash in its name is a file, from the configuration's folder. Any other is looked up in `PATH`.
+fn command(walk: &Walk<'_>, node: &Node, folder: &Path) -> Vec<String> {
+    let Some(listed) = walk.list(node, "command") else { return Vec::new() };
+    if listed.is_empty() {
+        walk.problem(node.place, "command is a program and its arguments, such as [apprise, -v]".to_owned());
+    }
+    let mut words = texts(walk, node, "command", WORDS_MAX);
+    if let Some(program) = words.first_mut().filter(|program| program.contains('/')) {
+        *program = folder.join(&*program).display().to_string();
+    }
+    words
 }
 
 /// The path of a file, from the configuration's folder or from systemd's credentials. If systemd's variable is not set,

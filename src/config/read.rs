@@ -132,7 +132,7 @@ fn document(walk: &Walk<'_>, file: &Path, watches: bool) -> Option<(Config, Vec<
     let usual = Thresholds::default();
     let usual = map.get("thresholds").map_or(usual.clone(), |node| thresholds::read(walk, node, &usual));
     let disruptive = map.get("disruptive").map_or_else(Disruptive::default, |node| disruptive(walk, node));
-    let notify = map.get("notify").map_or_else(Vec::new, |node| notify::read(walk, node, folder));
+    let notify = map.get("notify").map_or_else(Vec::new, |node| notify::read(walk, node, folder, hosts.first()));
     let journal = home(folder).join(text("journal").unwrap_or("journal"));
     let playbooks = text("playbooks").map(|text| folder.join(text));
     let hypervisors = map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::read(walk, node, folder));

@@ -523,8 +523,8 @@ fn who_is_told_is_read() {
     let config = read_text(with("") + receivers).unwrap();
     let [phone, alive] = config.notify.as_slice() else { unreachable!("{:?}", config.notify) };
     assert_eq!((phone.kind, alive.kind), (Kind::Ntfy, Kind::Heartbeat));
-    assert!(phone.url.ends_with("ntfy-url") && phone.url.is_absolute(), "{phone:?}");
-    assert_eq!(alive.url, Path::new("/run/heartbeat"));
+    assert!(phone.url.as_ref().is_some_and(|url| url.ends_with("ntfy-url") && url.is_absolute()), "{phone:?}");
+    assert_eq!(alive.url.as_deref(), Some(Path::new("/run/heartbeat")));
     let quiet = |hour: i64| phone.quiet.as_ref().unwrap().left(defib_engine::time::UnixMs(hour * 3_600_000)).is_some();
     assert_eq!([21, 22, 30, 31].map(quiet), [false, true, true, false]);
 }
@@ -539,7 +539,7 @@ fn every_mistake_about_who_is_told_is_found_and_no_address_is_shown() {
     for part in [
         "to \"ntfi\"",
         "lacks the key \"url-file\"",
-        "quiet is only for webhook and ntfy",
+        "quiet is only for webhook, ntfy, discord, telegram and command",
         "secret-file is only for webhook",
         "receiver bot stands on line",
         "url-file is the path of a file that holds the address",
@@ -547,6 +547,30 @@ fn every_mistake_about_who_is_told_is_found_and_no_address_is_shown() {
         assert!(said.iter().any(|text| text.contains(part)), "{part}: {said:#?}");
     }
     assert!(!Problems(problems).to_string().contains("hooks.example"));
+}
+
+#[test]
+fn each_kind_of_receiver_takes_its_own_keys() {
+    let one = |keys: &str| read_text(with("") + &format!("names: [ops.example]\nnotify: [{{ name: a, {keys} }}]\n"));
+    let mail = one("to: command, command: [bin/mail, -s, a b], input: mail").unwrap().notify.remove(0);
+    assert!(mail.command[0].ends_with("/bin/mail") && mail.command[1..] == ["-s", "a b"], "{mail:?}");
+    assert_eq!((mail.input, mail.proxy.as_deref()), (Input::Mail, Some("ops.example")));
+    for (keys, part) in [
+        ("to: command", "lacks the key \"command\""),
+        ("to: command, command: []", "command is a program and its arguments"),
+        ("to: command, command: mail -s a", "command is a list"),
+        ("to: command, command: [a], url-file: b", "a command takes no url-file"),
+        ("to: command, command: [a], input: xml", "input \"xml\""),
+        ("to: telegram, url-file: a", "lacks the key \"chat\""),
+        ("to: telegram, url-file: a, chat: ops", "chat is a chat's id"),
+        ("to: pagerduty, url-file: a", "lacks the key \"token-file\""),
+        ("to: slack, url-file: a, seen-url-file: b", "seen-url-file is only for ntfy"),
+        ("to: ntfy, url-file: a, seen-url-file: a", "a second topic"),
+        ("to: ntfy, url-file: a, people: [Kim]", "people needs seen-url-file"),
+    ] {
+        let said = one(keys).unwrap_err().to_string();
+        assert!(said.contains(part), "{keys}: {said}");
+    }
 }
 
 #[test]

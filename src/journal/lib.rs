@@ -47,7 +47,7 @@ pub use days::Day;
 pub use error::{JournalError, Loss};
 pub use lock::holder;
 pub use mark::two_journals;
-pub use notice::{Delivered, Event, Notice};
+pub use notice::{Delivered, Event, Notice, Seen};
 pub use reader::{Bad, Page, Reader, Wanted};
 pub use remembered::Memory;
 pub use row::{Ended, IntentRow, NewRecord, Outcome, RECORD_VERSION, RecordRow, WriteBatch};

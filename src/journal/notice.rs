@@ -36,6 +36,24 @@ pub struct Notice {
     /// a separate message for each cluster.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub also: BTreeMap<String, String>,
+    /// Since the cluster was last reported well, it has had an outage or has needed an operator.
+    pub critical: bool,
+    /// The secret with which somebody says "I have seen it". It changes when the outage turns critical.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ticket: String,
+    /// Who has said that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seen: Option<Seen>,
+}
+
+/// Somebody has said "I have seen it" about an outage, so its reminders have stopped.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Seen {
+    /// The name that they gave. Nobody has checked it.
+    pub by: String,
+    /// When, Unix milliseconds.
+    pub at_ms: i64,
 }
 
 /// Why a message is sent. If there are several reasons, this is the greatest; the text has them all.
@@ -51,6 +69,8 @@ pub enum Event {
     Cause,
     /// defib did something.
     Acted,
+    /// Somebody has said "I have seen it".
+    Seen,
     /// Service works, but a node has been down or unhealthy for long.
     Degraded,
     /// For long, defib has not known whether people can use the cluster.

@@ -9,14 +9,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use defib_base::clock::Clock;
 use defib_engine::command::{Ask, Command, Reply};
 use defib_engine::settings::Mode;
 use defib_engine::status::Status;
-use defib_journal::NewRecord;
+use defib_journal::{NewRecord, Notice, Seen};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -105,6 +105,23 @@ pub struct Hub {
 struct Board {
     shown: BTreeMap<String, (u64, Arc<Status>)>,
     records: VecDeque<(u64, Arc<NewRecord>)>,
+    /// The outages that people were told of, by cluster.
+    told: BTreeMap<String, Told>,
+}
+
+/// An outage about which somebody can say "I have seen it" (`notify::seen`).
+#[derive(Debug)]
+struct Told {
+    ticket: String,
+    seen: Option<Seen>,
+}
+
+impl Told {
+    /// Whether its ticket is among these. The time of the comparison does not show how much of a guess is right.
+    fn is_among(&self, tickets: &str) -> bool {
+        let differs = |ticket: &str| ticket.bytes().zip(self.ticket.bytes()).fold(0, |all, (a, b)| all | (a ^ b));
+        tickets.split('-').any(|ticket| ticket.len() == self.ticket.len() && differs(ticket) == 0)
+    }
 }
 
 impl Hub {
@@ -206,7 +223,7 @@ impl Hub {
     }
 
     fn change(&self, change: impl FnOnce(&mut Board, u64)) {
-        let mut board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut board = self.board();
         let revision = *self.changes.borrow() + 1;
         change(&mut board, revision);
         self.changes.send_replace(revision);
@@ -215,7 +232,7 @@ impl Hub {
     /// The newest status with its revision; revision 0 if there is none yet.
     #[must_use]
     pub fn latest(&self, cluster: &str) -> (u64, Option<Arc<Status>>) {
-        let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
+        let board = self.board();
         board.shown.get(cluster).map_or((0, None), |(revision, status)| (*revision, Some(Arc::clone(status))))
     }
 
@@ -234,7 +251,50 @@ impl Hub {
             age_ms,
             now: now.mono,
         };
-        api::state(frame, self.latest(&watched.name).1.as_deref())
+        let state = api::state(frame, self.latest(&watched.name).1.as_deref());
+        let seen = self.board().told.get(&watched.name).and_then(|told| told.seen.clone());
+        State { seen: seen.filter(|_| !matches!(state.headline.state, Level::Well | Level::Risk)), ..state }
+    }
+
+    /// Notes the newest message of every outage that is not over. The tickets of all others expire.
+    pub(crate) fn offer(&self, open: &[Notice]) {
+        let mut board = self.board();
+        let mut before = std::mem::take(&mut board.told);
+        for notice in open.iter().filter(|notice| !notice.ticket.is_empty()) {
+            let same = before.remove(&notice.cluster).filter(|told| told.ticket == notice.ticket);
+            let new = || Told { ticket: notice.ticket.clone(), seen: notice.seen.clone() };
+            board.told.insert(notice.cluster.clone(), same.unwrap_or_else(new));
+        }
+    }
+
+    /// Whether people were told of an outage that nobody has seen yet.
+    pub(crate) fn awaits_somebody(&self) -> bool {
+        self.board().told.values().any(|told| told.seen.is_none())
+    }
+
+    /// The clusters whose outages have one of these tickets, each with who has seen it. A hyphen separates tickets.
+    pub(crate) fn outages(&self, tickets: &str) -> Vec<(String, Option<Seen>)> {
+        let board = self.board();
+        let named = board.told.iter().filter(|(_, told)| told.is_among(tickets));
+        named.map(|(cluster, told)| (cluster.clone(), told.seen.clone())).collect()
+    }
+
+    /// Notes that somebody has seen the outages with these tickets. Only the first one counts.
+    pub(crate) fn see(&self, tickets: &str, by: &str) {
+        if self.outages(tickets).iter().all(|(_, seen)| seen.is_some()) {
+            return;
+        }
+        let seen = Seen { by: by.to_owned(), at_ms: self.clock.now().wall.0 };
+        self.change(|board, revision| {
+            for (cluster, told) in board.told.iter_mut().filter(|(_, told)| told.is_among(tickets)) {
+                told.seen.get_or_insert_with(|| seen.clone());
+                board.shown.entry(cluster.clone()).and_modify(|(shown, _)| *shown = revision);
+            }
+        });
+    }
+
+    fn board(&self) -> MutexGuard<'_, Board> {
+        self.board.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the state of every cluster is known.
@@ -267,7 +327,7 @@ impl Hub {
     /// The records after this revision, each with its own revision, the oldest first.
     #[must_use]
     pub fn records_after(&self, revision: u64) -> Vec<(u64, Arc<NewRecord>)> {
-        let board = self.board.lock().unwrap_or_else(PoisonError::into_inner);
+        let board = self.board();
         board.records.iter().filter(|(own, _)| *own > revision).cloned().collect()
     }
 
@@ -352,6 +412,27 @@ mod tests {
         assert_eq!(told.last().unwrap().1.body, Body::Ending(Text { text: (RECORDS_MAX + 4).to_string() }));
         assert!(hub.records_after(told.last().unwrap().0).is_empty());
         assert_eq!(hub.latest("prod").0, seen, "a record is no change of a status");
+    }
+
+    #[test]
+    fn a_ticket_takes_only_its_own_outage_and_only_once() {
+        let (hub, _questions) = hub();
+        let told = |cluster: &str, ticket: &str| Notice {
+            cluster: cluster.into(),
+            ticket: ticket.into(),
+            ..Notice::default()
+        };
+        let by =
+            |ticket: &str| Vec::from_iter(hub.outages(ticket).into_iter().map(|(_, seen)| seen.map(|seen| seen.by)));
+        hub.offer(&[told("prod", "aa"), told("edge", "bb"), told("old", "")]);
+        for (tickets, by) in [("", "Eve"), ("a", "Eve"), ("aaa", "Eve"), ("cc-aa", "Kim"), ("aa", "Ann")] {
+            hub.see(tickets, by);
+        }
+        assert_eq!((by("aa"), by("bb"), by("")), (vec![Some("Kim".to_owned())], vec![None], vec![]));
+        hub.offer(&[told("prod", "aa")]);
+        assert_eq!((by("aa"), by("bb"), hub.awaits_somebody()), (vec![Some("Kim".to_owned())], vec![], false));
+        hub.offer(&[told("prod", "dd")]);
+        assert_eq!((by("aa"), by("dd"), hub.awaits_somebody()), (vec![], vec![None], true));
     }
 
     #[tokio::test]

@@ -1,6 +1,13 @@
 //! People are told: by a real daemon, through every kill, in spite of receivers that hang, and through a real
 //! Alertmanager.
 
+#[path = "notify/chats.rs"]
+mod chats;
+#[path = "notify/seen.rs"]
+mod seen;
+#[path = "notify/services.rs"]
+mod services;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -34,6 +41,28 @@ fn now() -> UnixMs {
     defib::clock::Clock::start().now().wall
 }
 
+/// Reads a request. One that a kill cut off was not sent.
+fn request(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Sent>> {
+    let mut lines = Vec::new();
+    loop {
+        let mut line = String::new();
+        if reader.read_line(&mut line)? == 0 {
+            return Ok(None);
+        }
+        match line.trim_end() {
+            "" => break,
+            line => lines.push(line.to_owned()),
+        }
+    }
+    let header = |line: &String| line.split_once(": ").map(|(name, value)| (name.to_lowercase(), value.to_owned()));
+    let headers: BTreeMap<_, _> = lines.iter().skip(1).filter_map(header).collect();
+    let length = headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
+    let mut body = vec![0; length];
+    reader.read_exact(&mut body)?;
+    let path = lines.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default().to_owned();
+    Ok(Some(Sent { at_ms: now().0, path, headers, body: String::from_utf8(body).unwrap() }))
+}
+
 /// Who is sent something here gets no answer.
 const HANGS: &str = "/hangs";
 
@@ -58,30 +87,15 @@ impl Inbox {
         inbox
     }
 
-    /// One request a connection. One that a kill cut off was not sent.
+    /// One request a connection.
     fn take(&self, stream: TcpStream) -> std::io::Result<()> {
         let mut reader = BufReader::new(stream);
-        let mut lines = Vec::new();
-        loop {
-            let mut line = String::new();
-            if reader.read_line(&mut line)? == 0 {
-                return Ok(());
-            }
-            match line.trim_end() {
-                "" => break,
-                line => lines.push(line.to_owned()),
-            }
-        }
-        let header = |line: &String| line.split_once(": ").map(|(name, value)| (name.to_lowercase(), value.to_owned()));
-        let headers: BTreeMap<_, _> = lines.iter().skip(1).filter_map(header).collect();
-        let length = headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body)?;
-        let path = lines.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default().to_owned();
+        let Some(sent) = request(&mut reader)? else { return Ok(()) };
+        let path = &sent.path;
         let hangs = path.starts_with(HANGS);
         let real = if path == "/topic" { "{\"id\":\"hwQ2YpKdmg\",\"event\":\"message\"}" } else { "" };
         let says = self.says.lock().unwrap().unwrap_or(real);
-        self.sent.lock().unwrap().push(Sent { at_ms: now().0, path, headers, body: String::from_utf8(body).unwrap() });
+        self.sent.lock().unwrap().push(sent);
         if hangs {
             // Open until the test ends.
             std::mem::forget(reader);
@@ -373,7 +387,7 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
     let url = folder.path().join("url");
     std::fs::write(&url, format!("http://127.0.0.1:{port}/")).unwrap();
     let kind = Kind::Alertmanager;
-    let to = Receiver { name: "team".to_owned(), kind, url, token: None, secret: None, ca: None, quiet: None };
+    let to = Receiver { name: "team".to_owned(), kind, url: Some(url), ..Receiver::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let began = now();
     let tell = |event: Event, state: &str| {

@@ -7,7 +7,7 @@ use defib_engine::settings::Mode;
 use defib_engine::status::{Finding, Status};
 use defib_engine::time::{Now, Tick};
 pub use defib_journal::body::Pause;
-use defib_journal::{Body, NewRecord, RECORD_VERSION, body};
+use defib_journal::{Body, NewRecord, RECORD_VERSION, Seen, body};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -82,6 +82,9 @@ pub struct State {
     /// What got worse after an action and is not acknowledged yet. Until then defib starts nothing more here.
     #[serde(default)]
     pub harm: Option<Harm>,
+    /// Who has said "I have seen it" about this outage; null: nobody.
+    #[serde(default)]
+    pub seen: Option<Seen>,
     /// The pauses in force.
     pub pauses: Vec<Pause>,
     /// The VIP; null: none is configured.
@@ -422,6 +425,7 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
         proposal,
         restoration,
         harm,
+        seen: None,
         pauses: status
             .pauses
             .iter()

@@ -52,6 +52,5 @@ pub(super) fn post(notice: &Notice, now: UnixMs) -> Post {
         })
     };
     let alerts = json!([alert("critical", critical), alert("warning", !critical)]);
-    let headers = vec![("content-type", "application/json".to_owned())];
-    Post { path: PATH, headers, body: alerts.to_string() }
+    Post { path: PATH, ..Post::json(&alerts) }
 }

@@ -7,6 +7,8 @@
 //! - Alertmanager: nothing (`PostAlertsOK` in its API, version 2). Programs that imitate it answer JSON.
 //! - Healthchecks: `OK`, or `Created` for a new check (`hc/api/views.py`). The service healthchecks.io answers
 //!   `OK (not found)` and `OK (rate limited)` for a sign of life that it drops. Other such services have other words.
+//! - Slack: `ok`. Discord: the saved message as JSON, with its `id`. A workflow of Teams: nothing.
+//! - Telegram: JSON with `"ok": true`. PagerDuty: JSON with `"status": "success"`.
 //! - A webhook may answer anything, so only a clear refusal counts.
 
 use defib_config::Kind;
@@ -38,13 +40,17 @@ pub(super) fn doubt(kind: Kind, said: &str) -> Option<Doubt> {
     let is_login = is_page && small.replace(['"', '\''], "").contains("type=password");
     match kind {
         _ if json.as_ref().is_some_and(reports_error) => Some(Doubt::Error),
-        Kind::Webhook => is_login.then_some(Doubt::Page),
+        Kind::Webhook | Kind::Command => is_login.then_some(Doubt::Page),
         _ if is_page => Some(Doubt::Page),
         // The end of a slow answer may be missing.
-        Kind::Ntfy if said.starts_with('{') && said.contains("\"id\"") => None,
+        Kind::Ntfy | Kind::Discord if said.starts_with('{') && said.contains("\"id\"") => None,
         Kind::Alertmanager if said.is_empty() || json.is_some() => None,
-        Kind::Ntfy | Kind::Alertmanager => Some(Doubt::Foreign(kind)),
+        Kind::Slack if said == "ok" => None,
+        Kind::Teams if said.is_empty() => None,
+        Kind::Telegram if json.as_ref().is_some_and(|json| json["ok"] == true) => None,
+        Kind::PagerDuty if json.as_ref().is_some_and(|json| json["status"] == "success") => None,
         Kind::Heartbeat => said.strip_prefix("OK")?.trim_start().starts_with('(').then_some(Doubt::Dropped),
+        _ => Some(Doubt::Foreign(kind)),
     }
 }
 
@@ -96,6 +102,11 @@ mod tests {
             (Kind::Heartbeat, "OK (rate limited)\n", Doubt::Dropped),
             (Kind::Webhook, "{\"ok\":false}", Doubt::Error),
             (Kind::Webhook, LOGIN, Doubt::Page),
+            (Kind::Slack, "", Doubt::Foreign(Kind::Slack)),
+            (Kind::Discord, "", Doubt::Foreign(Kind::Discord)),
+            (Kind::Teams, "Summary or Text is required.", Doubt::Foreign(Kind::Teams)),
+            (Kind::Telegram, "{}", Doubt::Foreign(Kind::Telegram)),
+            (Kind::PagerDuty, "{\"status\":\"invalid event\"}", Doubt::Foreign(Kind::PagerDuty)),
         ] {
             assert_eq!(doubt(kind, said), Some(expected), "{kind:?}: {said}");
         }

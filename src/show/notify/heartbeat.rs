@@ -50,7 +50,7 @@ async fn beat(to: Receiver, hub: Arc<Hub>, journal: Weak<Journal>) {
     let mut path = START;
     let net = Net::new(Kind::Receiver, &to.name);
     loop {
-        let sent = send(&to, |_| post(path, hub.verdict())).await;
+        let sent = send(&to, post(path, hub.verdict())).await;
         if let (true, Err(error)) = (net.report(sent.as_ref().err().map(ToString::to_string)), &sent) {
             tracing::warn!(to = to.name, %error, "no sign of life was taken");
         }

@@ -1,4 +1,4 @@
-//! Sends one POST to a configured address, with limits on time and bytes, whatever the server does.
+//! Sends one request to a configured address, with limits on time and bytes, whatever the server does.
 //!
 //! A bad status is an error. After a good one, the caller judges the beginning of the body (`answer`). Redirects are
 //! not followed, because the token would be sent there, too. No text here shows the address, because it may contain a
@@ -18,9 +18,10 @@ use defib_engine::observation::Stage;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, RETRY_AFTER, USER_AGENT};
-use hyper::{Response, Uri};
+use hyper::{Method, Response, Uri};
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
+use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -32,6 +33,11 @@ pub(super) const WITHIN: Duration = Duration::from_secs(10);
 /// The most bytes that are read of the body, and the time limit for them.
 const SAID_BYTES_MAX: usize = 32 * 1024;
 const SAID_WITHIN: Duration = Duration::from_secs(2);
+/// ntfy writes a line every 45 s. A stream that is silent for longer than this is broken.
+const SILENT_MAX: Duration = Duration::from_secs(120);
+/// The most bytes that are read of one stream, and of one line in it.
+const STREAM_BYTES_MAX: usize = 1024 * 1024;
+const LINE_BYTES_MAX: usize = 8 * 1024;
 /// The public CAs take 250 KiB.
 const AUTHORITIES_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The files with the public CAs: Debian, Red Hat, SUSE, Alpine.
@@ -47,8 +53,20 @@ const AUTHORITIES: [&str; 4] = [
 pub(super) struct Post {
     /// Appended to the address's own path.
     pub(super) path: &'static str,
+    /// Appended to the address's own query.
+    pub(super) query: String,
     pub(super) headers: Vec<(&'static str, String)>,
     pub(super) body: String,
+}
+
+impl Post {
+    pub(super) fn json(body: &Value) -> Post {
+        Post {
+            headers: vec![("content-type", "application/json".to_owned())],
+            body: body.to_string(),
+            ..Post::default()
+        }
+    }
 }
 
 /// The address of a receiver.
@@ -70,22 +88,43 @@ impl Address {
         Ok(Address { uri, host, port, tls })
     }
 
-    /// The address's own path, then `more`, then the address's query.
-    fn path(&self, more: &str) -> String {
-        let query = self.uri.query().map_or_else(String::new, |query| format!("?{query}"));
+    /// The address's own path and query, each with what the request adds.
+    fn path(&self, post: &Post) -> String {
+        let fields = [self.uri.query().unwrap_or_default(), &post.query];
+        let query = Vec::from_iter(fields.into_iter().filter(|part| !part.is_empty())).join("&");
         let path = self.uri.path();
-        let path = if more.is_empty() { path } else { path.trim_end_matches('/') };
-        format!("{path}{more}{query}")
+        let path = if post.path.is_empty() { path } else { path.trim_end_matches('/') };
+        format!("{path}{}{}{query}", post.path, if query.is_empty() { "" } else { "?" })
     }
 
     /// Sends the request, and returns the beginning of the answer.
     pub(super) async fn post(&self, post: Post) -> Result<String, SendError> {
-        timeout(WITHIN, self.send(post)).await.unwrap_or(Err(SendError::Late))
+        timeout(WITHIN, self.send(Method::POST, post, answered)).await.unwrap_or(Err(SendError::Late))
     }
 
-    async fn send(&self, post: Post) -> Result<String, SendError> {
+    /// Sends the request as a GET, and passes each line of the answer to `take`, until the answer ends.
+    pub(super) async fn follow(&self, get: Post, take: impl FnMut(&[u8])) -> Result<(), SendError> {
+        let (begins, begun) = tokio::sync::oneshot::channel();
+        let read = |response| {
+            let _ = begins.send(());
+            lines(response, take)
+        };
+        tokio::select! {
+            ended = self.send(Method::GET, get, read) => ended,
+            Err(_) = timeout(WITHIN, begun) => Err(SendError::Late),
+        }
+    }
+
+    async fn send<T, Read: Future<Output = Result<T, SendError>>>(
+        &self,
+        method: Method,
+        post: Post,
+        read: impl FnOnce(Response<Incoming>) -> Read,
+    ) -> Result<T, SendError> {
         let host = self.uri.authority().map(|authority| authority.as_str().to_owned()).unwrap_or_default();
-        let mut request = hyper::Request::post(self.path(post.path))
+        let mut request = hyper::Request::builder()
+            .method(method)
+            .uri(self.path(&post))
             .header(HOST, host)
             .header(USER_AGENT, concat!("defib/", env!("CARGO_PKG_VERSION")));
         if !post.headers.iter().any(|(name, _)| CONTENT_TYPE.as_str().eq_ignore_ascii_case(name)) {
@@ -97,10 +136,10 @@ impl Address {
         // This fails if the token cannot be a header's value.
         let request = request.body(Full::new(Bytes::from(post.body))).map_err(|_| SendError::NoRequest)?;
         let stream = self.connect().await?;
-        let Some(tls) = &self.tls else { return exchange(stream, request, answered).await };
+        let Some(tls) = &self.tls else { return exchange(stream, request, read).await };
         let name = ServerName::try_from(self.host.clone()).map_err(|_| SendError::NoAddress)?;
         let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
-        exchange(stream.map_err(|error| trouble_of_io(&error, Stage::Handshake))?, request, answered).await
+        exchange(stream.map_err(|error| trouble_of_io(&error, Stage::Handshake))?, request, read).await
     }
 
     async fn connect(&self) -> Result<TcpStream, SendError> {
@@ -143,13 +182,40 @@ async fn answered(response: Response<Incoming>) -> Result<String, SendError> {
     let said = String::from_utf8_lossy(&said).into_owned();
     match head.status {
         status if status.is_success() => Ok(said),
-        status => Err(SendError::Answered { status: status.as_u16(), said, rest: rest(&head.headers) }),
+        status => Err(SendError::Answered { status: status.as_u16(), rest: rest(&head.headers, &said), said }),
     }
 }
 
-/// How long the server asks us to wait, if it gives seconds.
-fn rest(headers: &HeaderMap) -> Option<Duration> {
-    headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok().map(Duration::from_secs)
+/// Passes each line of the body to `take`. Of a long line, it gets the beginning.
+async fn lines(response: Response<Incoming>, mut take: impl FnMut(&[u8])) -> Result<(), SendError> {
+    if !response.status().is_success() {
+        return answered(response).await.map(drop);
+    }
+    let (mut body, mut line, mut read) = (response.into_body(), Vec::new(), 0);
+    while read < STREAM_BYTES_MAX
+        && let Ok(Some(Ok(frame))) = timeout(SILENT_MAX, body.frame()).await
+    {
+        for &byte in frame.data_ref().map_or(&[][..], |chunk| chunk) {
+            read += 1;
+            if byte == b'\n' {
+                take(&std::mem::take(&mut line));
+            } else if line.len() < LINE_BYTES_MAX {
+                line.push(byte);
+            }
+        }
+    }
+    if !line.is_empty() {
+        take(&line);
+    }
+    Ok(())
+}
+
+/// How long the server asks us to wait, if it gives seconds. Discord and Telegram give them in the body.
+fn rest(headers: &HeaderMap, said: &str) -> Option<Duration> {
+    let header = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
+    let said: Value = serde_json::from_str(said).unwrap_or_default();
+    let asked = [header, said["retry_after"].as_f64(), said["parameters"]["retry_after"].as_f64()];
+    asked.into_iter().filter_map(|seconds| Duration::try_from_secs_f64(seconds?).ok()).max()
 }
 
 /// TLS for a server whose certificate comes from this CA, or from a public one.

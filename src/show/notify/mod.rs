@@ -1,6 +1,6 @@
 //! Notifies people: a message when something happens that they should know, and a sign of life while nothing does.
 //!
-//! 1. A message is one type, [`Notice`]. Its text is the first lines of `defib status`.
+//! 1. A message is one type, [`Notice`]. Its text is the first lines of `defib status` (`text`).
 //! 2. `thread` decides which message is due. It is a pure function of the messages so far, the current state, and the
 //!    time.
 //! 3. The messages so far are read from the journal, and the events from its fold (`past`). So a restart
@@ -15,14 +15,23 @@
 //!    work.
 //! 8. All of this has its own thread, and reads what the loop shows in the hub. The loop never waits for it.
 //! 9. Addresses and secrets stand in files. They are read when they are needed, and never shown.
+//! 10. Somebody can answer "I have seen it" (`seen`). That ends the reminders, and is itself a message.
 
 mod alertmanager;
 mod answer;
+mod command;
+mod discord;
 mod heartbeat;
 mod http;
 mod ntfy;
 mod outbox;
+mod pagerduty;
 mod receiver;
+pub mod seen;
+mod slack;
+mod teams;
+mod telegram;
+mod text;
 pub mod thread;
 mod together;
 mod webhook;
@@ -42,7 +51,7 @@ use crate::hub::Hub;
 use crate::past::{Past, Stamp};
 pub use answer::Doubt;
 use outbox::{Outbox, keep};
-pub use receiver::{SendError, address_fault, authority_fault, tell};
+pub use receiver::{SendError, address_fault, authority_fault, program_fault, tell};
 use thread::{Thread, since};
 
 /// How often the clusters' states are checked.
@@ -72,7 +81,7 @@ fn gets_messages(to: &Receiver) -> bool {
 }
 
 /// Sends messages for as long as a receiver gets them.
-async fn send(receivers: &mut Receivers, hub: &Hub, journal: &Weak<Journal>, folder: &Path) {
+async fn send(receivers: &mut Receivers, hub: &Arc<Hub>, journal: &Weak<Journal>, folder: &Path) {
     // Everything up to now is read from the journal, together with the messages about it.
     let mut seen = hub.revision("");
     let written = rows(journal, folder).await;
@@ -90,13 +99,14 @@ async fn send(receivers: &mut Receivers, hub: &Hub, journal: &Weak<Journal>, fol
             let all: Vec<Receiver> =
                 receivers.borrow_and_update().iter().filter(|to| gets_messages(to)).cloned().collect();
             if all.is_empty() {
-                return;
+                return hub.offer(&[]);
             }
             let watched: Vec<String> = hub.settled().watched.iter().map(|one| one.name.clone()).collect();
-            let open: Vec<Notice> = watched.iter().filter_map(|name| threads.get(name)?.open().cloned()).collect();
+            let open = open(hub, &threads);
+            hub.offer(&open);
             outbox.end_changed(&all, watched);
             let written = if let Some(written) = written.take() { written } else { rows(journal, folder).await };
-            outbox.start_missing(&all, &written, &open).await;
+            outbox.start_missing(&all, &written, &open, hub).await;
         }
         tokio::time::sleep(LOOK_EVERY).await;
         let now = hub.clock().now();
@@ -110,9 +120,15 @@ async fn send(receivers: &mut Receivers, hub: &Hub, journal: &Weak<Journal>, fol
         if !due.is_empty() {
             let joins: Vec<Event> = due.iter().map(|notice| notice.event).collect();
             due.extend(say(hub, &mut threads, now, &joins));
+            hub.offer(&open(hub, &threads));
         }
         outbox.post(due).await;
     }
+}
+
+/// The newest message of each watched cluster whose outage is not over.
+fn open(hub: &Hub, threads: &BTreeMap<String, Thread>) -> Vec<Notice> {
+    hub.settled().watched.iter().filter_map(|one| threads.get(&one.name)?.open().cloned()).collect()
 }
 
 /// The messages that are due now, and those that are due soon for one of the reasons in `joins`.

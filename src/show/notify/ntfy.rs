@@ -2,10 +2,27 @@
 
 use defib_journal::{Event, Notice};
 use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
 
 use super::http::Post;
+use super::seen::{LABEL, offered};
 
-pub(super) fn post(notice: &Notice, quiet: bool) -> Post {
+/// The buttons "I have seen it". They write the ticket to `topic`; without such a topic, one opens the `link`.
+pub(super) fn buttons(notice: &Notice, link: Option<&str>, topic: Option<&str>, people: &[String]) -> Vec<Value> {
+    let (Some(ticket), Some(topic)) = (offered(notice), topic) else {
+        return Vec::from_iter(link.map(|url| json!({ "action": "view", "label": LABEL, "url": url })));
+    };
+    // defib's token is never in a button: everybody who reads the topic would have it.
+    let button = |label: &str, body: &str| json!({ "action": "http", "label": label, "url": topic, "body": body, "clear": true });
+    match people {
+        [] => vec![button(LABEL, ticket)],
+        people => {
+            people.iter().map(|name| button(&format!("{name} has seen it"), &format!("{ticket} {name}"))).collect()
+        }
+    }
+}
+
+pub(super) fn post(notice: &Notice, quiet: bool, buttons: &[Value]) -> Post {
     // 5 keeps ringing, 3 rings once, 2 makes no sound.
     let priority = match notice.event {
         _ if quiet => "2",
@@ -15,15 +32,17 @@ pub(super) fn post(notice: &Notice, quiet: bool) -> Post {
     let sign = match notice.event {
         Event::Recovered => "white_check_mark",
         Event::Blind => "question",
+        Event::Seen => "eyes",
         _ if notice.is_urgent() => "rotating_light",
         _ => "warning",
     };
-    let headers = vec![
+    let mut headers = vec![
         ("title", notice.title.clone()),
         ("priority", priority.to_owned()),
         ("tags", sign.to_owned()),
         // Since ntfy 2.16, a message with the same id replaces the earlier one. An id has up to 64 letters and digits.
         ("x-sequence-id", super::hex(digest(&SHA256, notice.key.as_bytes()).as_ref())),
     ];
+    headers.extend((!buttons.is_empty()).then(|| ("actions", json!(buttons).to_string())));
     Post { headers, body: notice.text.clone(), ..Post::default() }
 }

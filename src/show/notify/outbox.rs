@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use defib_base::clock::Clock;
@@ -20,7 +20,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::alertmanager::AGAIN_EVERY;
 use super::receiver::{SendError, tell};
-use super::together;
+use super::{seen, together};
+use crate::hub::Hub;
 
 /// The most messages that wait for a receiver. It does not get further ones.
 const QUEUE_MAX: usize = 1024;
@@ -30,8 +31,6 @@ const KEPT_WITHIN: Duration = Duration::from_secs(2);
 /// The first wait after a failure. Each wait is twice as long as the one before.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_WITHIN: Duration = Duration::from_secs(5 * 60);
-/// The longest wait that a receiver can ask for.
-const REST_MAX: Duration = Duration::from_secs(60 * 60);
 /// Older messages are no longer sent.
 const OLD: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -61,7 +60,13 @@ impl Outbox {
 
     /// Starts a task for each receiver that has none. `rows` are those of the journal, the oldest first. `open` are the
     /// newest messages of outages that are not over.
-    pub(super) async fn start_missing(&mut self, receivers: &[Receiver], rows: &[RecordRow], open: &[Notice]) {
+    pub(super) async fn start_missing(
+        &mut self,
+        receivers: &[Receiver],
+        rows: &[RecordRow],
+        open: &[Notice],
+        hub: &Arc<Hub>,
+    ) {
         let mut new = Vec::new();
         for to in receivers {
             if self.queues.iter().any(|(known, ..)| known == to) {
@@ -78,6 +83,9 @@ impl Outbox {
             let open = open.iter().filter(|_| repeats).map(|one| (one.cluster.clone(), one.clone()));
             let mut task = JoinSet::new();
             task.spawn(deliver(to.clone(), waiting, open.collect(), self.journal.clone(), self.clock));
+            if to.seen_url.is_some() {
+                task.spawn(seen::listen(to.clone(), Arc::clone(hub)));
+            }
             self.queues.push((to.clone(), queue, task));
         }
         keep(&self.journal, new).await;
@@ -106,9 +114,9 @@ impl Outbox {
     }
 }
 
-/// The messages in the form for this receiver. Alertmanager groups them by itself.
+/// The messages in the form for this receiver. Alertmanager and PagerDuty keep an alert for each cluster.
 fn sent(to: &Receiver, notices: Vec<Notice>) -> Vec<Notice> {
-    if to.kind == Kind::Alertmanager { notices } else { together::joined(&notices) }
+    if matches!(to.kind, Kind::Alertmanager | Kind::PagerDuty) { notices } else { together::joined(&notices) }
 }
 
 /// Writes rows to the journal. Returns whether they are on the disk.
@@ -195,11 +203,7 @@ async fn until_taken(to: &Receiver, notice: &Notice, net: &Net, clock: Clock) {
         if wait == RETRY_AFTER {
             tracing::warn!(to = to.name, key = notice.key, %error, "a message was not taken; it is sent again");
         }
-        let rest = match error {
-            SendError::Answered { rest, .. } => rest.unwrap_or_default().min(REST_MAX),
-            _ => Duration::ZERO,
-        };
-        tokio::time::sleep(wait.mul_f64(jitter()).max(rest)).await;
+        tokio::time::sleep(wait.mul_f64(jitter()).max(error.rest())).await;
         wait = (wait * 2).min(RETRY_WITHIN);
     }
 }

@@ -9,14 +9,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib_base::shown::escaped;
 use defib_engine::time::{Human, Now, UnixMs};
 use defib_journal::body::Named;
 use defib_journal::{Body, Event, Notice};
 
+use super::seen;
+use super::text::{self, TEXT_BYTES_MAX};
 use crate::api::{Level, State};
 use crate::past::News;
-use crate::report::{line, picture};
 
 /// Milliseconds on the process's own clock, which nobody can change. Negative values are before the process began.
 pub(crate) type Ms = i64;
@@ -50,8 +50,6 @@ const SAME_FOR: Ms = HOUR;
 const ACTS_AFTER: Ms = 30 * SECOND;
 /// Older actions are not reported.
 const NEWS_FOR: Ms = 10 * MINUTE;
-/// ntfy accepts 4,096 bytes.
-const TEXT_BYTES_MAX: usize = 3_000;
 
 /// The messages about a cluster, and the events that none of them mentions yet, from the journal's rows.
 #[derive(Clone, Debug, Default)]
@@ -66,7 +64,7 @@ pub struct Thread {
     causes: u32,
     /// How often it has reported actions.
     acts: u32,
-    /// Actions and their results that no message has mentioned, in the journal's words.
+    /// Actions and their results that no message has mentioned, a line each.
     news: Option<(Event, String)>,
     /// The cluster's state, and since when.
     level: Option<(Level, Ms)>,
@@ -85,12 +83,12 @@ impl Thread {
             (_, Some(News::Found { .. }) | None) => return,
         };
         if now - at <= NEWS_FOR
-            && let Some(line) = line::of(body)
+            && let Some(line) = text::news(body)
         {
             self.news = Some(match self.news.take() {
-                Some((known, text)) if text.len() < TEXT_BYTES_MAX => (known.max(event), text + "\n" + &line.text),
-                Some((known, _)) => (known.max(event), line.text),
-                None => (event, line.text),
+                Some((known, text)) if text.len() < TEXT_BYTES_MAX => (known.max(event), text + "\n" + &line),
+                Some((known, _)) => (known.max(event), line),
+                None => (event, line),
             });
         }
     }
@@ -148,7 +146,10 @@ impl Thread {
         let hurts = matches!(level, Level::Degraded | Level::Outage);
         let cause = hurts && self.causes < CAUSES_MAX && open.is_some_and(another);
         let silence = |(at, _): &(Ms, Notice)| now - at >= (at - self.began).clamp(REMIND_AFTER, REMIND_WITHIN);
-        let remind = hurts && open.is_some() && self.last.as_ref().is_some_and(silence);
+        let unseen = open.is_some_and(|notice| notice.seen.is_none());
+        // An outage that has just begun gets its own message, which asks for somebody again.
+        let seen = unseen && state.seen.is_some() && (level != Level::Outage || known == level);
+        let remind = hurts && unseen && self.last.as_ref().is_some_and(silence);
         let sent_lately = self.last.as_ref().is_some_and(|(at, _)| now - at < ACTS_AFTER << self.acts.min(6));
         let news = self.news.as_ref().map(|(event, _)| *event).filter(|event| *event != Event::Acted || !sent_lately);
         let reasons = [
@@ -156,6 +157,7 @@ impl Thread {
             news,
             proposed.then_some(Event::Proposed),
             cause.then_some(Event::Cause),
+            seen.then_some(Event::Seen),
             remind.then_some(Event::Reminder),
         ];
         // Actions are reported before the end, or together with it.
@@ -172,17 +174,24 @@ impl Thread {
         let since_ms = before.map_or(wall.0, |notice| notice.since_ms);
         let proposal = state.proposal.as_ref().map(|one| one.run.clone());
         let lasted = Human(wall.since(UnixMs(since_ms)));
+        let grave = state.headline.state == Level::Outage || event == Event::NeedsPerson;
+        let critical = grave || self.open().is_some_and(|open| open.critical);
+        // Who has seen a degraded cluster has not seen its outage.
+        let same = self.open().filter(|open| open.critical == critical && !open.ticket.is_empty());
+        let seen = same.and_then(|open| open.seen.clone().or_else(|| state.seen.clone()));
         let more = match event {
             Event::Test | Event::Outage | Event::Degraded | Event::Blind => String::new(),
             Event::Reminder => format!(" for {lasted}"),
             Event::Cause => ", the cause is known".to_owned(),
             Event::Acted => ", defib has acted".to_owned(),
+            Event::Seen => format!(", {} has seen it", seen.as_ref().map_or("somebody", |seen| &seen.by)),
             Event::Failed => ", what defib did has not helped".to_owned(),
             Event::Proposed => format!(", {} waits for your approval", proposal.as_deref().unwrap_or("a run")),
             Event::NeedsPerson => ", an operator is needed".to_owned(),
             Event::Recovered => format!(", recovered after {lasted}"),
         };
-        let news = self.news.as_ref().map_or_else(String::new, |(_, text)| format!("\n{text}"));
+        let words = format!("{}{more}", state.headline.state.title());
+        let news = self.news.as_ref().map_or("", |(_, text)| text);
         // Playing the same rehearsal again gives the same times and incidents, so the key needs the process's name.
         let (rehearsal, run) = if state.model { ("REHEARSAL ", state.process.as_str()) } else { ("", "") };
         Notice {
@@ -195,9 +204,12 @@ impl Thread {
             state: state.headline.state.name().to_owned(),
             root: self.root.0.clone(),
             proposal,
-            title: format!("{rehearsal}{}: {}{more}", state.cluster, state.headline.state.title()),
-            text: clipped(&escaped(&(picture::message(state) + &news))),
+            title: format!("{rehearsal}{}: {words}", state.cluster),
+            text: text::of(state, seen.as_ref().filter(|_| event != Event::Recovered), news),
             also: BTreeMap::new(),
+            critical,
+            ticket: same.map_or_else(|| seen::ticket(wall.0, &words), |open| open.ticket.clone()),
+            seen,
         }
     }
 
@@ -217,16 +229,6 @@ impl Thread {
 /// A risk counts as well, because nobody must be woken for it.
 fn calm(level: Level) -> Level {
     if level == Level::Risk { Level::Well } else { level }
-}
-
-/// The part of a text that every receiver accepts, in whole lines.
-pub(super) fn clipped(text: &str) -> String {
-    if text.len() <= TEXT_BYTES_MAX {
-        return text.to_owned();
-    }
-    let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
-    let text = text.rsplit_once('\n').map_or(text, |(whole, _)| whole.trim_end());
-    format!("{text} …")
 }
 
 /// When a row was written, by the process's own clock.

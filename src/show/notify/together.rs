@@ -3,11 +3,12 @@
 //!
 //! Each cluster keeps its own thread, and its own rows in the journal. Only the messages that are sent are joined:
 //! those of the same moment whose titles differ only in the cluster. So the same rows make the same message after a
-//! crash. Alertmanager groups alerts by itself, and gets each one.
+//! crash. Alertmanager and PagerDuty group alerts by themselves, and get each one.
 
 use defib_journal::Notice;
 
-use super::thread::clipped;
+use super::seen::tickets;
+use super::text::{TEXT_BYTES_MAX, clipped};
 
 /// The most clusters that a title names. The text names all of them.
 const NAMED_MAX: usize = 4;
@@ -41,7 +42,10 @@ fn join(of: &[Notice]) -> Option<Notice> {
         key: last.key.clone(),
         also: others.iter().map(|one| (one.cluster.clone(), one.thread.clone())).collect(),
         title: format!("{}{}", if of.len() > NAMED_MAX { count } else { names }, words(first)),
-        text: clipped(&text),
+        text: clipped(&text, TEXT_BYTES_MAX),
+        ticket: tickets(of),
+        // The ticket is there while one of the outages waits for somebody.
+        seen: first.seen.clone().filter(|_| of.iter().all(|one| one.seen.is_some())),
         ..first.clone()
     })
 }

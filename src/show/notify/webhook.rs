@@ -13,13 +13,20 @@ struct Body<'a> {
     version: u32,
     /// It is a quiet hour of the receiver, so the message should make no sound.
     quiet: bool,
+    /// The link with which somebody says "I have seen it".
+    #[serde(skip_serializing_if = "Option::is_none")]
+    seen_link: Option<&'a str>,
     #[serde(flatten)]
     notice: &'a Notice,
 }
 
-pub(super) fn post(notice: &Notice, quiet: bool, secret: Option<&str>) -> Post {
+pub(super) fn body(notice: &Notice, quiet: bool, seen_link: Option<&str>) -> String {
     // Every key is a string, and every value is one of JSON's.
-    let body = serde_json::to_string(&Body { version: VERSION, quiet, notice }).unwrap_or_default();
+    serde_json::to_string(&Body { version: VERSION, quiet, seen_link, notice }).unwrap_or_default()
+}
+
+pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>, secret: Option<&str>) -> Post {
+    let body = body(notice, quiet, link);
     let mut headers = vec![("content-type", "application/json".to_owned()), ("idempotency-key", notice.key.clone())];
     if let Some(secret) = secret {
         let signature = sign(&Key::new(HMAC_SHA256, secret.as_bytes()), body.as_bytes());
@@ -37,7 +44,7 @@ mod tests {
     #[test]
     fn the_body_is_signed_as_openssl_signs_it() {
         let notice = Notice { key: "prod/I-1/5".to_owned(), cluster: "prod".to_owned(), ..Notice::default() };
-        let Post { headers, body, .. } = post(&notice, true, Some("secret"));
+        let Post { headers, body, .. } = post(&notice, true, None, Some("secret"));
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("body");
         std::fs::write(&file, &body).unwrap();
@@ -49,6 +56,8 @@ mod tests {
         assert!(headers.contains(&("idempotency-key", notice.key)));
         let read: Value = serde_json::from_str(&body).unwrap();
         assert_eq!((&read["version"], &read["quiet"], &read["cluster"]), (&1.into(), &true.into(), &"prod".into()));
-        assert!(!post(&Notice::default(), false, None).headers.iter().any(|(name, _)| name.contains("signature")));
+        assert!(
+            !post(&Notice::default(), false, None, None).headers.iter().any(|(name, _)| name.contains("signature"))
+        );
     }
 }

@@ -35,6 +35,9 @@ impl State {
         self.first(defib, page);
         self.doing(defib, page);
         self.steps(defib, page);
+        if let Some(seen) = &self.seen {
+            page.hanging(&labelled("seen", &format!("by {} at {}", seen.by, wall::time(seen.at_ms)), defib), TEXT_AT);
+        }
     }
 
     /// The state of the cluster, and its cause.
@@ -50,7 +53,7 @@ impl State {
     }
 
     /// `✗ OUTAGE prod for 12s: Nothing can be written: etcd has no quorum.`
-    fn sentence(&self) -> String {
+    pub(crate) fn sentence(&self) -> String {
         let Headline { state, sentence, since_ms, .. } = &self.headline;
         let when = match since_ms {
             Some(since) if self.source != Source::Look => format!(" for {}", self.lasts(*since)),
@@ -88,8 +91,9 @@ impl State {
     }
 
     /// The cause with its figures, and its effects up to the outage that people notice.
-    fn why(&self) -> Option<String> {
-        let mut why = self.headline.cause.clone()?;
+    pub(crate) fn why(&self) -> Option<String> {
+        let sure = self.headline.sure.as_ref().map_or_else(String::new, |sure| format!("({sure}) "));
+        let mut why = sure + self.headline.cause.as_deref()?;
         for key in self.effects() {
             why.push_str(" → ");
             why.push_str(&titled(&key.finding, &[scope(&key)]));
@@ -292,17 +296,6 @@ pub fn status(state: &State, notices: &[String], defib: &str, lines: usize) -> V
     }
     page.missing("");
     page.into_lines()
-}
-
-/// The first lines of `status` for a small screen that wraps lines itself: each line is a paragraph.
-#[must_use]
-pub fn message(state: &State) -> String {
-    let mut lines: Vec<String> = state.model.then(|| MODEL.to_owned()).into_iter().chain([state.sentence()]).collect();
-    lines.extend(state.why().map(|why| format!("Why: {why}")));
-    lines.extend(state.headline.also.iter().map(|also| format!("Also: {also}")));
-    lines.extend((state.headline.state != Level::Well).then(|| format!("defib: {}", state.headline.doing)));
-    lines.extend(state.headline.next.iter().map(|step| format!("You: {step}")));
-    lines.join("\n")
 }
 
 /// The same for `explain`: with every finding, and without a limit of lines.

@@ -17,6 +17,7 @@ mod page;
 mod programs;
 pub mod routes;
 mod scrape;
+mod seen;
 mod site;
 pub mod socket;
 mod stall;

@@ -11,6 +11,7 @@
 //! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `events` |
 //! | `/assets/…` | the style sheet, the script, the icons, see `assets` |
 //! | `/open?key=KEY` | lets a browser act, see `door` |
+//! | `/seen/TICKET` | the link "I have seen it" of a message, see `seen` |
 //! | `POST /clusters/NAME/{pause,resume,recover}` | a form of ours, see `act` |
 //! | `/clusters/NAME/recover?waive_for=yes&pass_limits=yes` | what a recovery would do |
 //!
@@ -98,6 +99,9 @@ impl Site {
         let path = head.uri.path();
         if let Some(answer) = self.programs.answer(&head.method, path) {
             return answer;
+        }
+        if super::seen::serves(path) {
+            return super::seen::respond(&self.hub, &self.guard, &head, body).await;
         }
         let mut answer = if head.method == Method::POST {
             self.posted(path, &head.headers, body).await

@@ -1,6 +1,5 @@
 //! Receivers that misbehave in every way: defib gives up on each in time, and no error contains a secret.
 
-use std::path::PathBuf;
 use std::time::Instant;
 
 use defib_engine::action::ActionClass;
@@ -22,11 +21,10 @@ async fn told(address: &str, ca: Option<&str>) -> Result<String, SendError> {
     let to = Receiver {
         name: "phone".to_owned(),
         kind: Kind::Webhook,
-        url: file("url", &format!("{address}/{TOPIC}\nmore lines\n")),
+        url: Some(file("url", &format!("{address}/{TOPIC}\nmore lines\n"))),
         token: Some(file("token", TOKEN)),
-        secret: None,
         ca: ca.map(|pem| file("ca", pem)),
-        quiet: None,
+        ..Receiver::default()
     };
     tell(&to, &Notice::default(), UnixMs(0)).await
 }
@@ -112,8 +110,7 @@ fn quiet_hours_silence_neither_an_outage_nor_a_call_for_a_person() {
         holds: ActionClass::Harmless,
         words: String::new(),
     };
-    let (url, quiet) = (PathBuf::new(), Some(always));
-    let to = Receiver { name: "phone".to_owned(), kind: Kind::Ntfy, url, token: None, secret: None, ca: None, quiet };
+    let to = Receiver { kind: Kind::Ntfy, quiet: Some(always), ..Receiver::default() };
     for (event, state, sounds) in [
         (Event::Outage, "outage", true),
         (Event::NeedsPerson, "degraded", true),

@@ -127,19 +127,46 @@ fn people_are_reminded_ever_more_seldom() {
 }
 
 #[test]
-fn what_defib_does_is_told_once_in_the_journals_words() {
+fn reminders_stop_when_somebody_has_seen_it_until_the_cluster_fails() {
+    let kim = Some(defib_journal::Seen { by: "Kim".to_owned(), at_ms: BEGINS.0 });
+    let mut stage = Stage::new();
+    assert_eq!(stage.lasts(400, Level::Degraded), [(300, Event::Degraded)]);
+    stage.state.seen.clone_from(&kim);
+    let told = stage.says().unwrap();
+    assert_eq!((told.event, told.title.as_str()), (Event::Seen, "prod: Degraded, Kim has seen it"));
+    assert_eq!(stage.lasts(3 * 3_600, Level::Degraded), []);
+
+    let mut next = Stage::begins_at(stage.now_s);
+    next.thread.take(&Body::Notice(told.clone()), None, since(told.at_ms, next.now()), 0);
+    assert_eq!(next.lasts(3 * 3_600, Level::Degraded), [], "after a restart, too");
+
+    assert_eq!(stage.lasts(5, Level::Outage), [(4, Event::Outage)]);
+    let outage = stage.thread.open().unwrap().clone();
+    assert!(outage.critical && outage.seen.is_none() && outage.ticket != told.ticket, "{outage:?}");
+    stage.state.seen = None;
+    assert_eq!(Vec::from_iter(stage.lasts(4 * 3_600, Level::Outage).iter().map(|told| told.1)), [Event::Reminder]);
+    stage.state.seen = kim;
+    assert_eq!(stage.lasts(24 * 3_600, Level::Outage), [(0, Event::Seen)]);
+    assert_eq!(stage.lasts(24 * 3_600, Level::Degraded), [(120, Event::Degraded)]);
+    assert_eq!(stage.lasts(600, Level::Well), [(120, Event::Recovered)]);
+    assert_eq!(stage.lasts(5, Level::Outage), [(4, Event::Outage)]);
+    assert_eq!(stage.thread.open().unwrap().seen, None, "an outage that returns needs somebody again");
+}
+
+#[test]
+fn what_defib_does_is_told_once_in_words() {
     let mut stage = Stage::new();
     stage.lasts(10, Level::Outage);
     stage.row("outcome", json!({"run": "R-1", "action": "collect-evidence on cp1", "outcome": "done"}));
     assert_eq!(stage.says(), None);
     for node in ["cp1", "cp2"] {
-        let action = format!("restart kubelet on {node}");
+        let action = format!("restart-service kubelet on {node}");
         stage.row("outcome", json!({"run": "R-1", "action": action, "outcome": "done", "text": "ok"}));
         assert_eq!(stage.lasts(12, Level::Outage), [], "half a minute after the last message at the earliest");
     }
     let told = stage.says().unwrap();
     assert_eq!((told.event, told.title.as_str()), (Event::Acted, "prod: Outage, defib has acted"));
-    let both = "\nR-1 restart kubelet on cp1: done: ok\nR-1 restart kubelet on cp2: done: ok";
+    let both = "\nDone: defib restarted kubelet on cp1 (R-1).\nDone: defib restarted kubelet on cp2 (R-1).";
     assert!(told.text.ends_with(both), "{}", told.text);
     assert_eq!(stage.lasts(100, Level::Outage), []);
     stage.row("run", json!({"run": "R-1", "state": "failed", "text": "still open"}));

@@ -20,6 +20,9 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
             @if let Some(since) = since_ms {
                 p.since { "For " (words::ago(*since, scene)) ", since " (words::time(*since)) "." }
             }
+            @if let Some(seen) = &scene.state.seen {
+                p.since { b.label { "Seen " } "by " (seen.by) " at " (words::time(seen.at_ms)) "." }
+            }
             @if scene.state.route.direct { (route(&scene.state.route)) }
         }
     }

@@ -1,0 +1,141 @@
+//! `to: command`: a program gets the message, and sends it on.
+//!
+//! No shell runs, and the message is never an argument. The program reads it from its input, or from `DEFIB_TITLE`,
+//! `DEFIB_TEXT` and `DEFIB_JSON`. Exit code 0 means that it has taken the message.
+
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use defib_clusters::client::detail;
+use defib_config::{Input, Receiver};
+use defib_journal::Notice;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use super::seen::LABEL;
+use super::{SendError, webhook};
+
+/// After this time the program is killed.
+pub(super) const WITHIN: Duration = Duration::from_secs(30);
+/// How much of each of its outputs is kept.
+const SAID_BYTES_MAX: u64 = 4_096;
+/// A program may leave a child behind that delivers the message, and holds the outputs open.
+const SAID_WITHIN: Duration = Duration::from_millis(200);
+
+/// Runs the program, and returns the beginning of what it printed.
+pub(super) async fn tell(to: &Receiver, notice: &Notice, quiet: bool, link: Option<&str>) -> Result<String, SendError> {
+    let json = webhook::body(notice, quiet, link);
+    let text = link.map_or_else(|| notice.text.clone(), |link| format!("{}\n{LABEL}: {link}", notice.text));
+    let title = &notice.title;
+    let input = match to.input {
+        Input::Text => format!("{title}\n{text}\n"),
+        Input::Json => format!("{json}\n"),
+        Input::Mail => format!(
+            "Subject: {}\nMIME-Version: 1.0\nContent-Type: text/plain; charset=utf-8\n\
+             Content-Transfer-Encoding: 8bit\nAuto-Submitted: auto-generated\n\n{text}\n",
+            title.replace(|letter: char| !(' '..='~').contains(&letter), "?")
+        ),
+    };
+    let mut command = Command::new(to.command.first().map_or("", String::as_str));
+    command.args(to.command.iter().skip(1));
+    command.envs([("DEFIB_TITLE", title), ("DEFIB_TEXT", &text), ("DEFIB_JSON", &json)]).env_remove("NOTIFY_SOCKET");
+    run(command, &input, WITHIN).await
+}
+
+/// A program with everything that it has started. Dropping this kills them all, unless the program has ended.
+struct Group(Child);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        // The id is gone once the program was waited for, so it never names another process.
+        if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
+            let _ = kill_process_group(leader, Signal::KILL);
+        }
+    }
+}
+
+async fn run(mut command: Command, input: &str, within: Duration) -> Result<String, SendError> {
+    let unstarted = |error: io::Error| SendError::NoProgram(error.to_string());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+    let mut group = Group(command.spawn().map_err(unstarted)?);
+    let (stdin, stdout, stderr) = (group.0.stdin.take(), group.0.stdout.take(), group.0.stderr.take());
+    let (mut said, mut complained) = (Vec::new(), Vec::new());
+    let status = {
+        let writes = async {
+            if let Some(mut stdin) = stdin {
+                // A program that reads its variables may close its input.
+                let _ = stdin.write_all(input.as_bytes()).await;
+            }
+        };
+        let talks = async { tokio::join!(writes, read(stdout, &mut said), read(stderr, &mut complained)) };
+        let ends = timeout(within, group.0.wait());
+        tokio::pin!(talks, ends);
+        tokio::select! {
+            _ = &mut talks => ends.await,
+            status = &mut ends => {
+                let _ = timeout(SAID_WITHIN, talks).await;
+                status
+            }
+        }
+    };
+    let status = status.map_err(|_| SendError::Killed)?.map_err(unstarted)?;
+    let said = detail(&String::from_utf8_lossy(&[complained, said].join(&b' ')));
+    if status.success() { Ok(said) } else { Err(SendError::Exited { how: how(status), said }) }
+}
+
+/// Keeps the beginning of an output. The rest is read and dropped, so that the program does not wait.
+async fn read(output: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
+    let Some(mut output) = output else { return };
+    let _ = (&mut output).take(SAID_BYTES_MAX).read_to_end(kept).await;
+    let _ = tokio::io::copy(&mut output, &mut tokio::io::sink()).await;
+}
+
+fn how(status: ExitStatus) -> String {
+    let signal = || format!("signal {}", status.signal().unwrap_or_default());
+    status.code().map_or_else(signal, |code| format!("exit code {code}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn script(script: &str, within: Duration) -> Result<String, SendError> {
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        run(command, "the message", within).await
+    }
+
+    #[tokio::test]
+    async fn the_exit_code_decides_and_only_the_beginning_of_the_output_is_kept() {
+        assert_eq!(script("cat", WITHIN).await.unwrap(), "the message");
+        assert!(script("yes | head -c 5000000", WITHIN).await.unwrap().len() < 1_000);
+        let error = script("echo no route >&2; exit 75", WITHIN).await.unwrap_err();
+        assert!(matches!(&error, SendError::Exited { how, said } if how == "exit code 75" && said == "no route"));
+        assert!(!error.to_string().contains("no route"), "the output may have a secret, and the error is logged");
+        let missing = run(Command::new("/no/such/program"), "", WITHIN).await;
+        assert!(matches!(missing, Err(SendError::NoProgram(_))), "{missing:?}");
+    }
+
+    #[tokio::test]
+    async fn a_program_that_hangs_is_killed_with_its_children() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("pid");
+        let hangs = format!("sleep 600 & echo $! > {}; wait", file.display());
+        let pid = || std::fs::read_to_string(&file).unwrap_or_default().trim().to_owned();
+        // On a busy machine the shell may be killed before it has started its child.
+        while pid().is_empty() {
+            assert!(matches!(script(&hangs, Duration::from_secs(1)).await, Err(SendError::Killed)));
+        }
+        let sleeps = || std::fs::read(format!("/proc/{}/cmdline", pid())).is_ok_and(|line| !line.is_empty());
+        let gone = async {
+            while sleeps() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(WITHIN, gone).await.unwrap();
+    }
+}

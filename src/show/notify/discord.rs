@@ -1,0 +1,46 @@
+//! Discord's webhooks: <https://discord.com/developers/docs/resources/webhook#execute-webhook>.
+//!
+//! The title is the message's content, which a phone's notification shows. The text is an embed, because content has
+//! only 2,000 characters. Both are Markdown.
+
+use defib_journal::{Event, Notice};
+use serde_json::json;
+
+use super::http::Post;
+use super::seen::LABEL;
+use super::text::{Piece, clipped, cut, pieces};
+
+const CONTENT_MAX: usize = 2_000;
+const DESCRIPTION_MAX: usize = 4_096;
+const SUPPRESS_NOTIFICATIONS: u32 = 1 << 12;
+
+pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>) -> Post {
+    let piece = |piece: Piece<'_>| match piece {
+        Piece::Words(text) => literal(text),
+        Piece::Code(text) => format!("`{text}`"),
+        Piece::Link(url) => format!("<{url}>"),
+    };
+    let lines: Vec<String> = notice.text.lines().map(|line| pieces(line).into_iter().map(piece).collect()).collect();
+    let link = link.map_or_else(String::new, |url| format!("\n[{LABEL}]({url})"));
+    let description = clipped(&lines.join("\n"), DESCRIPTION_MAX - link.len()) + &link;
+    let colour = match notice.event {
+        Event::Recovered | Event::Test => 0x002e_7d32,
+        _ if notice.is_outage() => 0x00c6_2828,
+        _ => 0x00f9_a825,
+    };
+    let message = json!({
+        "content": cut(&literal(&notice.title), CONTENT_MAX),
+        "embeds": [{ "description": description, "color": colour }],
+        "allowed_mentions": { "parse": [] },
+        "flags": if quiet { SUPPRESS_NOTIFICATIONS } else { 0 },
+    });
+    // Without this, Discord reports no error for a message that it has not saved.
+    Post { query: "wait=true".to_owned(), ..Post::json(&message) }
+}
+
+/// Text in which Markdown finds nothing.
+fn literal(text: &str) -> String {
+    text.chars()
+        .flat_map(|letter| "\\*_~`|<>[]#".contains(letter).then_some('\\').into_iter().chain([letter]))
+        .collect()
+}

@@ -1,0 +1,43 @@
+//! Microsoft Teams: an Adaptive Card for a workflow with the trigger "When a Teams webhook request is received",
+//! <https://learn.microsoft.com/connectors/teams/#microsoft-teams-webhook>.
+//!
+//! All text is in `TextRun`s, in which Teams reads no Markdown. The card lists no `entities`, so it mentions nobody.
+
+use defib_journal::{Event, Notice};
+use serde_json::{Value, json};
+
+use super::http::Post;
+use super::seen::LABEL;
+use super::text::{Piece, pieces};
+
+pub(super) fn post(notice: &Notice, link: Option<&str>) -> Post {
+    let open = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
+    let run = |piece: Piece<'_>| match piece {
+        Piece::Words(text) => json!({ "type": "TextRun", "text": text }),
+        Piece::Code(text) => json!({ "type": "TextRun", "text": text, "fontType": "Monospace" }),
+        Piece::Link(url) => json!({ "type": "TextRun", "text": url, "selectAction": open("Runbook", url) }),
+    };
+    let block = |inlines: Vec<Value>| json!({ "type": "RichTextBlock", "inlines": inlines });
+    let colour = match notice.event {
+        Event::Recovered | Event::Test => "Good",
+        _ if notice.is_outage() => "Attention",
+        _ => "Warning",
+    };
+    let title =
+        json!({ "type": "TextRun", "text": notice.title, "size": "Large", "weight": "Bolder", "color": colour });
+    let lines = notice.text.lines().filter(|line| !line.is_empty());
+    let lines = lines.map(|line| block(pieces(line).into_iter().map(run).collect()));
+    let card = json!({
+        "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
+        "type": "AdaptiveCard",
+        // The first version with `TextRun`.
+        "version": "1.2",
+        "body": Vec::from_iter([block(vec![title])].into_iter().chain(lines)),
+        "actions": Vec::from_iter(link.map(|url| open(LABEL, url))),
+        "msteams": { "width": "Full" },
+    });
+    Post::json(&json!({
+        "type": "message",
+        "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }],
+    }))
+}
