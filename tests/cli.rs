@@ -14,6 +14,8 @@ use serde_json::Value;
 
 #[path = "cli/answers.rs"]
 mod answers;
+#[path = "cli/api.rs"]
+mod api;
 #[path = "cli/certificates.rs"]
 mod certificates;
 #[path = "cli/config.rs"]

@@ -12,6 +12,8 @@ mod alerts;
 mod causes;
 #[path = "tidy/keys.rs"]
 mod keys;
+#[path = "tidy/openapi.rs"]
+mod openapi;
 #[path = "tidy/pages.rs"]
 mod pages;
 #[path = "tidy/reference.rs"]

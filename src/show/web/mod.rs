@@ -13,6 +13,7 @@ mod door;
 mod events;
 mod guard;
 mod history;
+mod openapi;
 mod page;
 mod programs;
 pub mod routes;

@@ -38,6 +38,8 @@ impl Programs {
 
     /// The answer; none for any other path.
     pub(super) fn answer(&self, method: &Method, path: &str) -> Option<Answer> {
+        // hyper sends no body in the answer to a HEAD.
+        let method = if method == Method::HEAD { &Method::GET } else { method };
         let answer = match (method, path) {
             (_, path) if !matches!(path, "/metrics" | "/healthz" | "/readyz") => return None,
             (&Method::GET, "/metrics") => text(StatusCode::OK, "text/plain; version=0.0.4", self.measured()),
@@ -52,7 +54,7 @@ impl Programs {
                 None => text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
                 Some(why) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{}\n", escaped(&why))),
             },
-            _ => text(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "only GET\n".to_owned()),
+            _ => text(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "only GET and HEAD\n".to_owned()),
         };
         Some(answer)
     }

@@ -74,6 +74,7 @@ pub(super) async fn get(
                 move || records.iter().map(|(revision, record)| api::record(*revision, record)).collect::<Vec<_>>();
             on_worker(hub, workers, move || json(&at, &records())).await
         }
+        ["openapi.json"] => super::openapi::document(),
         ["events"] => follow(hub, after().unwrap_or_else(|| hub.revision(""))),
         _ => missing(hub),
     }
