@@ -91,12 +91,18 @@ fn painted(line: &str) -> String {
         "?" => Some(36),
         _ => None,
     };
+    // How long it has lasted, in a first line such as `✗ OUTAGE prod for 12s: …`.
+    let lasts = (line.starts_with(['✗', '▼', '!', '?'])
+        && line.split(' ').nth(3 + usize::from(line.starts_with("! AT "))) == Some("for"))
+    .then(|| line.split(' ').find(|word| word.ends_with(':')))
+    .flatten();
     let mut begins = true;
     let words = line.split(' ').map(|word| {
         let heads = begins && word.len() > 2 && word.chars().all(|letter| letter.is_ascii_uppercase());
         begins &= heads || word.is_empty() || colour(word).is_some();
         match colour(word) {
             Some(colour) => format!("\x1b[1;{colour}m{word}\x1b[0m"),
+            None if Some(word) == lasts => format!("\x1b[1;7m{}\x1b[0m:", word.trim_end_matches(':')),
             None if heads => format!("\x1b[1m{word}\x1b[0m"),
             None => word.to_owned(),
         }
@@ -137,6 +143,7 @@ mod tests {
     #[test]
     fn signs_have_colours_and_punctuation_has_none() {
         assert_eq!(painted("  ✗ vip-lost why? no!"), "  \x1b[1;31m✗\x1b[0m vip-lost why? no!");
+        assert!(painted("! AT RISK prod for 1m04s: At risk: x").ends_with(" for \x1b[1;7m1m04s\x1b[0m: At risk: x"));
         assert_eq!(painted("NEXT  the API"), "\x1b[1mNEXT\x1b[0m  the API");
     }
 }

@@ -16,7 +16,7 @@ use crate::compose;
 use crate::config::{Config, Mode};
 use crate::journal::{Reader, RecordRow, alive};
 use crate::past::{Cluster, Past, Stamp};
-use crate::report::{COLUMNS, line, picture, wrap};
+use crate::report::{COLUMNS, line, picture, rows, wrap};
 use crate::wall;
 
 /// The greatest number of records that are read. After more records since its start, only the latest changes are shown.
@@ -176,10 +176,10 @@ fn screen(
     let wrapped = |lines: Vec<String>| lines.iter().flat_map(|line| wrap(line, 4, COLUMNS)).collect::<Vec<_>>();
     let (before, after, last) = (wrapped(before), wrapped(after), wrapped(last_action(past).into_iter().collect()));
     states.sort_by_key(|state| Reverse(state.headline.state.urgency()));
-    let room = LINES.saturating_sub(before.len() + after.len());
+    let room = LINES.saturating_sub(rows(&before) + rows(&after));
     let shown = |state: &State| picture::status(state, &recover::plan::notices(state), defib, room);
     let lines: Vec<String> = states.iter().flat_map(shown).collect();
-    let last = if lines.len() + last.len() <= room || states.len() > 1 { last } else { Vec::new() };
+    let last = if rows(&lines) + last.len() <= room || states.len() > 1 { last } else { Vec::new() };
     [before, lines, last, after].concat()
 }
 

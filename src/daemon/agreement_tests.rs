@@ -138,6 +138,12 @@ fn screens_agree(live: &State, folded: &State, when: &str) {
     let level = live.headline.state;
     let first = flat(&format!("{} {} {}", level.sign(), level.title(), live.headline.sentence));
     assert!(page.contains(&first) && with.contains(&flat(&live.headline.sentence)), "{when}: {first}\n{page}\n{with}");
+    // Two lines of the screen are about the daemon.
+    let screen = picture::status(live, &[], "defib", 22);
+    assert!(crate::report::rows(&screen) <= 22, "{when}:\n{}", screen.join("\n"));
+    let first_lines = live.headline.affected.iter().chain(&live.headline.next);
+    assert!(first_lines.into_iter().all(|text| flat(&screen.join(" ")).contains(&flat(text))), "{when}: {screen:#?}");
+    assert_eq!(live.headline.affected.is_some(), level != Level::Well, "{when}");
     // Their reasons have figures, which are those of the row's own moment.
     let playbooks = |screen: &str| {
         let lines = screen.split_once("PLAYBOOKS").map_or("", |(_, lines)| lines);
@@ -209,7 +215,7 @@ fn agrees(story: &Story, mode: Mode, playbooks: &[Playbook]) {
         assert_eq!((is.state.name(), &root), (&*shown.state, &shown.root.as_ref().map(Named::from)), "{when}");
         // The reason why something is unknown has figures.
         assert!(is.sentence == shown.sentence || is.state == Level::Unknown, "{when}: {is:#?} {shown:#?}");
-        assert_eq!(is.also, shown.also, "{when}");
+        assert_eq!((is.also, is.affected, is.sure), (shown.also, shown.affected, shown.sure), "{when}");
         if let Some(message) = thread.say(&live, now, &[]) {
             assert_eq!((&*message.state, message.root.as_ref().map(Named::from)), (is.state.name(), root), "{when}");
             assert!(message.text.contains(&live.headline.sentence), "{when}: {}", message.text);

@@ -184,7 +184,7 @@ impl<O> Live<O> {
         let settled = self.hub.settled();
         let Some(watched) = settled.watched.iter().find(|one| one.name == *cluster) else { return };
         let told = api::headline(watched.about(settled.mode), Some(status));
-        tracing::info!(target: "defib::state", "{cluster}: {}: {}", told.state.title().to_uppercase(), told.sentence);
+        tracing::info!(target: "defib::state", "{cluster}: {}", crate::report::line::state(&told));
     }
 
     /// Writes a batch without waiting for its answer.

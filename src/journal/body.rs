@@ -181,6 +181,12 @@ pub struct State {
     pub cause: Option<String>,
     /// What changed in the hour before.
     pub changed: Option<String>,
+    /// How sure defib was of it: `certain`, `likely` or `unsure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sure: Option<String>,
+    /// Who was affected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affected: Option<String>,
     /// The findings between the root and the outage.
     pub effects: Vec<Named>,
     /// What else had to be repaired.

@@ -47,6 +47,8 @@ pub struct Probe {
 pub fn check(about: About<'_>, status: &Status, probes: &[&Observation], missing: Vec<Missing>) -> Check {
     let frame = Frame { without_journal: Some("one look reads no journal".to_owned()), ..Frame::of(about, status.now) };
     let mut state = State { source: Source::Look, journal_answers: false, ..state(frame, Some(status)) };
+    // A look ends with its own next command.
+    state.headline.next.retain(|step| !step.starts_with(super::RECOVER));
     state.headline.doing = headline::looked(about, status);
     Check {
         state,

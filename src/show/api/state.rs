@@ -351,6 +351,7 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
     if stale && judged && headline.state != Level::Outage {
         headline.state = Level::Unknown;
         headline.sentence = "defib's loop stands still: what follows is old.".to_owned();
+        headline.affected = Some(super::NOT_KNOWN.to_owned());
     }
     let mut findings: Vec<_> = status.findings.iter().collect();
     findings.sort_by_key(|finding| (finding.layer, finding.key.clone()));

@@ -76,6 +76,9 @@ impl Cluster {
         let mut state = api::state(Frame::of(about, status.now), Some(&status));
         let headline = &mut state.headline;
         if let Some(shown) = shown.cloned() {
+            // An older version did not write who is affected. The findings say it if they give the same state.
+            let judged = headline.affected.take().filter(|_| headline.state.name() == shown.state);
+            (headline.affected, headline.sure) = (shown.affected.or(judged), shown.sure);
             headline.state = Level::named(&shown.state).unwrap_or(Level::Unknown);
             (headline.sentence, headline.since_ms, headline.cause) = (shown.sentence, shown.since_ms, shown.cause);
             (headline.also, headline.next, state.root) = (shown.also, shown.next, shown.root.as_ref().map(Named::from));
@@ -83,6 +86,9 @@ impl Cluster {
             state.pauses.extend(shown.pauses.into_iter().filter(|one| one.until_ms.is_none_or(|until| until > at_ms)));
         } else if headline.state == Level::Well {
             (headline.state, headline.sentence) = (Level::Unknown, NOTHING_OPEN.to_owned());
+        } else {
+            // Findings alone do not say what could not be checked.
+            headline.sure = None;
         }
         State { source: Source::Journal(shown.cloned().map(Box::new)), ..state }.with_verdict()
     }

@@ -7,6 +7,8 @@ use defib_journal::Body;
 use defib_journal::body::{Change, Command, Decision, Harm, Hold, Order, Reload, Start};
 use serde_json::Value;
 
+use crate::api::Headline;
+
 /// A line of the story: its label and its text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Line {
@@ -129,6 +131,15 @@ fn command(command: &Command) -> String {
         }
         Order::Other(word) => format!("{by}: {word}"),
     }
+}
+
+/// The state of a cluster on one line, for the daemon's log.
+#[must_use]
+pub fn state(headline: &Headline) -> String {
+    let mut text = format!("{}: {}", headline.state.title().to_uppercase(), headline.sentence);
+    text.extend(headline.affected.iter().map(|affected| format!(" Affected: {affected}")));
+    text.extend(headline.whom_to_ask().map(|(label, said)| format!(" {label}: {said}")));
+    text
 }
 
 /// `apiserver-down cp1`, or `vip-lost` for a finding about the cluster.

@@ -1,11 +1,13 @@
 //! A page on a terminal: a limited number of lines of 80 columns. No word is cut.
 //!
 //! A long line is wrapped. If there are too many lines, the last list loses its last entries, then the list before it,
-//! and the page says how many entries are missing. Only lists are shortened; all other lines are always shown. Left
-//! out: the content of the page.
+//! and the page says how many entries are missing. Then parts that have shorter forms take them. All other lines are
+//! always shown. Left out: the content of the page.
 
 /// The greatest number of characters in a line.
 pub const COLUMNS: usize = 80;
+/// The greatest number of bytes of a command in a text.
+const COMMAND_MAX: usize = 400;
 
 /// A page that is being built.
 #[derive(Debug)]
@@ -19,6 +21,8 @@ pub(crate) struct Page {
 enum Part {
     Line(Vec<String>),
     List(List),
+    /// The forms of a part that may get shorter; the one that is shown is last.
+    Shrinking(Vec<Vec<String>>),
     /// The line that says what is missing, and which command shows it.
     Missing(String),
 }
@@ -51,7 +55,23 @@ impl Page {
 
     /// Adds a line that is never wrapped, because people copy it.
     pub(crate) fn whole(&mut self, text: &str) {
-        self.parts.push(Part::Line(vec![text.to_owned()]));
+        self.parts.push(Part::Line(vec![tame(text)]));
+    }
+
+    /// Adds the first line of a text. A page without a limit shows all of it.
+    pub(crate) fn clipped(&mut self, text: &str, indent: usize) {
+        let lines = wrap(text, indent, COLUMNS);
+        if lines.len() == 1 || self.lines == usize::MAX {
+            return self.parts.push(Part::Line(lines));
+        }
+        let first = wrap(text, indent, COLUMNS - 2).into_iter().take(1);
+        self.parts.push(Part::Line(first.map(|line| line + " …").collect()));
+    }
+
+    /// Adds a part with several forms, the longest first.
+    pub(crate) fn shrinking(&mut self, mut forms: Vec<Vec<String>>) {
+        forms.reverse();
+        self.parts.push(Part::Shrinking(forms));
     }
 
     /// Adds a command. A long command continues with a backslash, so that a shell runs it as printed.
@@ -80,17 +100,28 @@ impl Page {
     pub(crate) fn into_lines(mut self) -> Vec<String> {
         loop {
             let missing = self.what_is_missing();
-            let lines = self.parts.iter().map(|part| part.lines(&missing).len()).sum::<usize>();
-            let lists = self.parts.iter_mut().rev().filter_map(|part| match part {
-                Part::List(list) if !list.entries.is_empty() => Some(list),
-                _ => None,
-            });
-            let Some(last) = lists.take(1).next().filter(|_| lines > self.lines) else {
-                return self.parts.iter().flat_map(|part| part.lines(&missing)).collect();
-            };
-            last.entries.pop();
-            last.missing += 1;
+            let lines: Vec<String> = self.parts.iter().flat_map(|part| part.lines(&missing)).collect();
+            if rows(&lines) <= self.lines {
+                return lines;
+            }
+            if !self.shorten() {
+                // With nothing else to give up, the line about what is missing goes, too.
+                return self.parts.iter().flat_map(|part| part.lines("")).collect();
+            }
         }
+    }
+
+    /// Takes something away; false: nothing is left that may go.
+    fn shorten(&mut self) -> bool {
+        for part in self.parts.iter_mut().rev() {
+            if let Part::List(list) = part
+                && list.entries.pop().is_some()
+            {
+                list.missing += 1;
+                return true;
+            }
+        }
+        self.parts.iter_mut().any(|part| if let Part::Shrinking(forms) = part { forms.pop().is_some() } else { false })
     }
 
     /// `2 risks, 5 playbooks`; empty if everything is shown.
@@ -111,6 +142,7 @@ impl Part {
     fn lines(&self, missing: &str) -> Vec<String> {
         match self {
             Part::Line(lines) => lines.clone(),
+            Part::Shrinking(forms) => forms.last().cloned().unwrap_or_default(),
             Part::List(list) if list.entries.is_empty() => Vec::new(),
             Part::List(list) => {
                 let heading =
@@ -140,31 +172,46 @@ impl List {
     }
 }
 
+/// How many rows of a terminal these lines take. The terminal itself continues a line that is too long.
+pub fn rows(lines: &[String]) -> usize {
+    lines.iter().map(|line| line.chars().count().div_ceil(COLUMNS).max(1)).sum()
+}
+
+/// Control characters become blanks, because they could move a terminal's cursor.
+fn tame(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
 /// Breaks a line of more than `columns` characters before the word that does not fit. A word that is longer than a line
-/// is split. A command in backticks counts as one word if it fits on a line, so that people can copy it. Control
-/// characters become blanks, because they could move a terminal's cursor.
+/// is split. A command in backticks is never broken, so that people can copy it: it gets less indentation, and if that
+/// is not enough, a longer line.
 pub fn wrap(text: &str, indent: usize, columns: usize) -> Vec<String> {
-    let tame: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-    let mut rest = tame.trim_end().to_owned();
+    let mut rest = tame(text).trim_end().to_owned();
     let mut lines = Vec::new();
     while let Some((full, _)) = rest.char_indices().nth(columns) {
         let margin = rest.len() - rest.trim_start().len();
-        let blanks = || rest.char_indices().take(columns + 1).filter(|&(at, c)| c == ' ' && at > margin);
-        let whole = |&(at, _): &(usize, char)| !splits_command(&rest, at, columns - indent);
-        let end = blanks().filter(whole).last().or_else(|| blanks().last()).map_or(full, |(at, _)| at);
-        lines.push(rest[..end].trim_end().to_owned());
+        let is_break = |at: &usize| rest.as_bytes()[*at] == b' ' && !in_command(&rest, *at);
+        let fit = (margin..=full).rev().find(is_break);
+        let is_command = fit.is_none() && rest[..full].contains('`') && rest[margin.min(full)..full].contains(' ');
+        let end =
+            if is_command { (full..rest.len()).find(is_break).unwrap_or(rest.len()) } else { fit.unwrap_or(full) };
+        let line = rest[..end].trim_end();
+        let over = line.chars().count().saturating_sub(columns);
+        lines.push(line.strip_prefix(&" ".repeat(over)).unwrap_or(line).to_owned());
+        if end == rest.len() {
+            return lines;
+        }
         rest = format!("{:indent$}{}", "", rest[end..].trim_start());
     }
     lines.push(rest);
     lines
 }
 
-/// Whether a break at `at` would split a command in backticks that fits into so many `columns`.
-fn splits_command(text: &str, at: usize, columns: usize) -> bool {
+/// Whether `at` lies in a command in backticks. Text from outside may have backticks, too, so their reach is limited.
+fn in_command(text: &str, at: usize) -> bool {
     let (before, after) = text.split_at(at);
     let begins = before.rfind('`').filter(|_| before.matches('`').count() % 2 == 1);
-    let length = |begins: usize| before[begins..].chars().count() + after.find('`').map_or(0, |end| end + 1);
-    begins.is_some_and(|begins| length(begins) <= columns)
+    begins.zip(after.find('`')).is_some_and(|(begins, ends)| at - begins + ends < COMMAND_MAX)
 }
 
 #[cfg(test)]
@@ -172,13 +219,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_that_fits_on_a_line_is_not_broken() {
+    fn a_command_is_never_broken() {
         let text = "On Proxmox, if it has less than it needs: `qm set 101 --memory 5120`, then `qm reboot 101`.";
         let lines = wrap(text, 4, 60);
         assert_eq!(lines[0], "On Proxmox, if it has less than it needs:");
         assert_eq!(lines[1], "    `qm set 101 --memory 5120`, then `qm reboot 101`.");
-        let long = wrap(&format!("run `{} end`", "word ".repeat(30)), 4, 60);
-        assert!(long.len() > 2 && long.iter().all(|line| line.len() <= 60), "{long:#?}");
+        let around = |words| wrap(&format!("run `{}end`, and wait", "word ".repeat(words)), 10, 60);
+        assert_eq!(around(10), ["run", &format!("    `{}end`,", "word ".repeat(10)), "          and wait"]);
+        assert_eq!(around(30), ["run", &format!("          `{}end`,", "word ".repeat(30)), "          and wait"]);
+        assert_eq!(rows(&around(30)), 5);
+        let no_command = around(100);
+        assert!(no_command.len() > 2 && no_command.iter().all(|line| line.len() <= 60), "{no_command:#?}");
     }
 
     #[test]

@@ -17,7 +17,8 @@ use defib_engine::time::Human;
 use super::blocked;
 use super::page::{List, Page};
 use crate::api::{
-    Check, Headline, Level, MODEL, Named, NotKnown, Open, Plan, Restoration, Source, State, Unknown, grouped,
+    Check, Headline, Level, MODEL, Named, NotKnown, Open, Plan, Restoration, Source, State, TO_FIND_OUT, Unknown,
+    grouped,
 };
 use crate::report::line;
 pub(crate) use tree::Branch;
@@ -30,26 +31,45 @@ const TEXT_AT: usize = 10;
 const UNCHECKED_NAMED: usize = 6;
 
 impl State {
-    /// The first lines of every screen: the state, the cause, what defib does, and what a person can do.
+    /// The first lines of every screen: the state, who is affected, the cause, the steps, and what defib does.
     fn top(&self, defib: &str, page: &mut Page) {
         self.first(defib, page);
         self.doing(defib, page);
-        self.steps(defib, page);
         if let Some(seen) = &self.seen {
             page.hanging(&labelled("seen", &format!("by {} at {}", seen.by, wall::time(seen.at_ms)), defib), TEXT_AT);
         }
+        self.around(page);
     }
 
-    /// The state of the cluster, and its cause.
+    /// The state of the cluster, who is affected, the cause, and every step for people.
     fn first(&self, defib: &str, page: &mut Page) {
         if self.model {
             page.line(MODEL);
         }
         page.line(&self.sentence());
+        self.headline.affected.iter().for_each(|who| page.hanging(&labelled("affects", who, defib), TEXT_AT));
         if let Some(why) = self.why() {
             page.hanging(&labelled("why", &why, defib), TEXT_AT);
         }
         self.headline.also.iter().for_each(|also| page.hanging(&labelled("also", also, defib), TEXT_AT));
+        let numbered = self.headline.next.len() > 1;
+        for (number, step) in (1..).zip(&self.headline.next) {
+            let label = format!(
+                "{:<5}{}",
+                if number == 1 { "you" } else { "" },
+                if numbered { format!("{number}.") } else { String::new() }
+            );
+            page.hanging(&labelled(&label, step, defib), TEXT_AT);
+        }
+    }
+
+    /// What changed before, whom to call, and where the cluster's own instructions are.
+    fn around(&self, page: &mut Page) {
+        self.headline.changed.iter().for_each(|changed| page.clipped(&format!("  changed {changed}"), TEXT_AT));
+        // People copy an address.
+        self.headline
+            .whom_to_ask()
+            .for_each(|(label, said)| page.whole(&format!("  {:<8}{said}", label.to_lowercase())));
     }
 
     /// `✗ OUTAGE prod for 12s: Nothing can be written: etcd has no quorum.`
@@ -79,26 +99,13 @@ impl State {
         }
     }
 
-    /// The first step is always shown.
-    fn steps(&self, defib: &str, page: &mut Page) {
-        let mut steps = self.headline.next.iter();
-        if let Some(first) = steps.next() {
-            page.hanging(&labelled("you", first, defib), TEXT_AT);
-        }
-        let mut more = List::new("", "steps");
-        steps.for_each(|step| more.hanging(&labelled("", step, defib), TEXT_AT));
-        page.list(more);
-    }
-
-    /// The cause with its figures, and its effects up to the outage that people notice.
+    /// How sure defib is, the cause with its figures, and its effects up to the outage that people notice.
     pub(crate) fn why(&self) -> Option<String> {
+        let cause = self.headline.cause.as_deref()?;
+        let (cause, to_find_out) = cause.split_at(cause.rfind(TO_FIND_OUT).unwrap_or(cause.len()));
         let sure = self.headline.sure.as_ref().map_or_else(String::new, |sure| format!("({sure}) "));
-        let mut why = sure + self.headline.cause.as_deref()?;
-        for key in self.effects() {
-            why.push_str(" → ");
-            why.push_str(&titled(&key.finding, &[scope(&key)]));
-        }
-        Some(why)
+        let effects = self.effects().into_iter().map(|key| format!(" → {}", titled(&key.finding, &[scope(&key)])));
+        Some(format!("{sure}{cause}{}{to_find_out}", effects.collect::<String>()))
     }
 
     /// The findings from the root to the outage. The first line already names the outages.
@@ -311,7 +318,7 @@ pub fn explained(state: &State, notices: &[String], defib: &str) -> Vec<String> 
     page.into_lines()
 }
 
-/// Only the first lines, with the daemon's `notices`. `alone`: no daemon runs that could act by itself.
+/// Only the first lines, for `recover`, with the daemon's `notices`. `alone`: what defib does by itself is left out.
 #[must_use]
 pub fn top(state: &State, notices: &[String], defib: &str, alone: bool) -> Vec<String> {
     let mut page = Page::new(usize::MAX);
@@ -319,7 +326,7 @@ pub fn top(state: &State, notices: &[String], defib: &str, alone: bool) -> Vec<S
     if !alone {
         state.doing(defib, &mut page);
     }
-    state.steps(defib, &mut page);
+    state.around(&mut page);
     notices.iter().for_each(|text| page.hanging(&typed(text, defib), TEXT_AT));
     state.restoration.iter().for_each(|plan| restore(plan, &mut page));
     page.into_lines()

@@ -105,7 +105,9 @@ fn same(one: &Status, other: &Status) -> bool {
         of.findings.iter().map(|one| (&one.key, one.class, one.since, &one.explained_by, one.last_seen.is_some()))
     }
     fn unknown(of: &Status) -> impl Iterator<Item = impl PartialEq> {
-        of.unknown.iter().filter(|one| one.class.hurts()).map(|one| (&one.key, discriminant(&one.why)))
+        // A risk that begins to show makes defib unsure of the cause.
+        let counts = of.unknown.iter().filter(|one| one.class.hurts() || api::is_early(&one.why));
+        counts.map(|one| (&one.key, discriminant(&one.why)))
     }
     fn machines(of: &Status) -> impl Iterator<Item = impl PartialEq> {
         of.figures.iter().map(|(node, one)| (node, one.vm, one.has_priority))
@@ -152,6 +154,8 @@ fn row(about: About<'_>, status: &Status) -> body::State {
         since_ms: state.headline.since_ms,
         cause: state.headline.cause,
         changed: state.headline.changed,
+        sure: state.headline.sure,
+        affected: state.headline.affected,
         also: state.headline.also,
         next: state.headline.next,
         vip_holder: state.vip_holder,

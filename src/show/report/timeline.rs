@@ -200,9 +200,10 @@ impl Timeline {
                 self.found(at, &one.finding, &one.scope, one.passes)
             }
             Body::Incident(one) if !one.is(IncidentState::Closed) => {
-                // A root that explains no other finding gets the sentence of an ordinary finding.
+                // A root that is only the symptom, or explains nothing, gets the sentence of an ordinary finding.
                 if let (Some(root), Some(scope)) = (&one.root, &one.root_scope)
                     && one.findings.iter().any(|other| other.finding != *root)
+                    && !crate::api::is_symptom(root)
                 {
                     self.cause(at, root, scope);
                 }

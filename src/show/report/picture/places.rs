@@ -4,7 +4,8 @@ use defib_engine::diagnosis;
 use defib_engine::finding::Layer;
 
 use super::Page;
-use crate::api::State;
+use crate::api::{Level, State};
+use crate::report::{COLUMNS, wrap};
 
 /// With more nodes than this, or with names that are too long for a column, nodes are shown as rows.
 const NODES_WIDE: usize = 4;
@@ -12,33 +13,47 @@ const NODES_WIDE: usize = 4;
 const NODE_COLUMNS: usize = 16;
 
 impl State {
-    /// Nodes × layers.
+    /// Nodes × layers. A full page shows only the rows in which something is wrong, and then none.
     pub(super) fn places(&self, page: &mut Page) {
-        page.line("");
+        let (header, rows) = self.rows();
+        let form = |wanted: fn(bool) -> bool| {
+            let rows = rows.iter().filter(|(well, _)| wanted(*well)).flat_map(|(_, row)| wrap(row, 13, COLUMNS));
+            header.iter().cloned().chain(rows).collect::<Vec<_>>()
+        };
+        let whole = [vec![String::new()], form(|_| true)].concat();
+        let wrong = if rows.iter().all(|(well, _)| *well) { Vec::new() } else { form(|well| !well) };
+        page.shrinking(vec![whole, form(|_| true), wrong, Vec::new()]);
+    }
+
+    /// The header if nodes are columns, and each row with whether all is healthy in it.
+    fn rows(&self) -> (Option<String>, Vec<(bool, String)>) {
         let layers = || self.layers().into_iter();
+        let well = |layer: Layer, scope: &str| self.cell(layer, scope).level == Level::Well;
+        let (mut header, mut rows) = (None, Vec::new());
         if self.nodes.len() > NODES_WIDE || self.nodes.iter().any(|node| node.chars().count() >= NODE_COLUMNS) {
             for node in &self.nodes {
                 let row: Vec<_> =
                     layers().map(|layer| format!("{} {}", layer.name(), self.cell(layer, node))).collect();
-                page.hanging(&format!("{node:<12} {}", row.join("  ")), 13);
+                rows.push((layers().all(|layer| well(layer, node)), format!("{node:<12} {}", row.join("  "))));
             }
         } else {
             let wide = |text: String| format!("{text:<width$} ", width = NODE_COLUMNS - 1);
-            let header: String = self.nodes.iter().cloned().map(wide).collect();
-            page.line(&format!("WHERE      {header}"));
+            let names: String = self.nodes.iter().cloned().map(wide).collect();
+            header = Some(format!("WHERE      {}", names.trim_end()));
             for layer in layers() {
                 let cells: String = self.nodes.iter().map(|node| wide(self.cell(layer, node).to_string())).collect();
-                page.line(&format!("{:<10} {cells}", layer.name()));
+                rows.push((self.nodes.iter().all(|node| well(layer, node)), format!("{:<10} {cells}", layer.name())));
             }
         }
-        let vip = match self.vip {
-            Some(_) => self.cell(Layer::Vip, "cluster").to_string(),
-            None => "- none is configured".to_owned(),
-        };
         if self.stands(diagnosis::ETCD_QUORUM_LOST) {
-            page.line(&format!("{:<10} ✗ lost", "quorum"));
+            rows.push((false, format!("{:<10} ✗ lost", "quorum")));
         }
-        page.line(&format!("{:<10} {vip}", Layer::Vip.name()));
+        let (well, vip) = match self.vip {
+            Some(_) => (well(Layer::Vip, "cluster"), self.cell(Layer::Vip, "cluster").to_string()),
+            None => (true, "- none is configured".to_owned()),
+        };
+        rows.push((well, format!("{:<10} {vip}", Layer::Vip.name())));
+        (header, rows)
     }
 
     /// Whether a finding about the cluster is seen now.

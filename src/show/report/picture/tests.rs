@@ -147,6 +147,26 @@ fn three_nodes_down_fit_on_one_screen_with_every_reason() {
 }
 
 #[test]
+fn steps_stand_below_the_cause_and_the_table_gives_way_to_them() {
+    let mut state = all_down(&["cp1", "cp2", "cp3"]).state;
+    let headline = &mut state.headline;
+    (headline.affected, headline.sure) = (Some("Everybody.".to_owned()), Some("likely".to_owned()));
+    headline.next = (1..=6).map(|number| format!("Step {number}, {}", "which is long, ".repeat(6))).collect();
+    headline.changed = Some("cp1 was upgraded, ".repeat(9));
+    (headline.owner, headline.runbook) = (Some("Ann".to_owned()), Some("https://wiki.example/etcd".to_owned()));
+    let lines = status(&state, &[], "defib", 22);
+    let labels: Vec<&str> =
+        lines[1..].iter().map(|line| line.get(..10).unwrap_or("").trim()).filter(|label| !label.is_empty()).collect();
+    let expected = ["affects", "why", "you  1.", "2.", "3.", "4.", "5.", "6.", "defib", "changed", "owner", "runbook"];
+    assert_eq!((&labels[..12], lines.len() <= 22), (&expected[..], true), "{lines:#?}");
+    let text = lines.join("\n");
+    assert!(text.contains("(likely) cp1 does not") && text.contains(" …\n  owner   Ann") && !text.contains("WHERE"));
+    assert!(status(&state, &[], "defib", 40).join("\n").contains("WHERE"));
+    let message = message(&state);
+    assert!(message.contains("\nAffected: Everybody.\nWhy: (likely) ") && message.contains("\nOwner: Ann\n"));
+}
+
+#[test]
 fn what_finds_no_room_is_counted() {
     let nodes: Vec<_> = (1..=9).map(|number| format!("control-plane-{number}")).collect();
     let mut report = all_down(&nodes.iter().map(String::as_str).collect::<Vec<_>>());

@@ -235,11 +235,10 @@ impl<'a> Story<'a> {
                 None => statement(UNSEEN.to_owned(), self.rows),
             },
         }];
-        said.extend(
-            self.root
-                .as_ref()
-                .map(|root| statement(format!("Cause: {}", self.titled(root)), self.raised(&root.finding))),
-        );
+        let affected = super::affected(self.source.rows, self.began_ms..=self.until_ms());
+        said.extend(affected.map(|(who, seq)| statement(format!("Affected: {who}"), [seq])));
+        let cause = |root: &Named| format!("Cause: {}", super::as_cause(&root.finding, self.titled(root)));
+        said.extend(self.root.as_ref().map(|root| statement(cause(root), self.raised(&root.finding))));
         said.extend(self.suspect());
         said.push(actions::summary(runs, self.rows));
         said.push(self.end(stretches));

@@ -1,0 +1,162 @@
+//! The cause in a sentence, how sure defib is of it, and what would decide it.
+
+use std::time::Duration;
+
+use defib_engine::diagnosis::{self, Ill, Impact, Part, Rule, map};
+use defib_engine::finding::{Class, FindingKey};
+use defib_engine::observation::Needs;
+use defib_engine::reason::UnknownReason;
+use defib_engine::status::{Status, Unknown};
+use defib_engine::time::Human;
+
+use super::title;
+use crate::api::level;
+
+/// What stands between a cause and what would decide it.
+pub(crate) const TO_FIND_OUT: &str = ". To find out more, ";
+
+/// How sure defib is that the root is the cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Sure {
+    /// The root is seen now, and names its own reason.
+    Certain,
+    /// The root explains the rest, and defib found nothing beneath it. Or it has ended, and its effects last.
+    Likely,
+    /// The root is only the symptom, or a fault that would explain it could not be checked.
+    Unsure,
+}
+
+impl Sure {
+    /// The word on every screen, in JSON and in the journal.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Sure::Certain => "certain",
+            Sure::Likely => "likely",
+            Sure::Unsure => "unsure",
+        }
+    }
+
+    /// How sure defib is of the root of the worst incident; none: there is no incident.
+    #[must_use]
+    pub fn of(status: &Status) -> Option<Sure> {
+        cause(status).map(|(_, sure)| sure)
+    }
+}
+
+/// The root of the worst incident in a sentence, with its evidence.
+pub(super) fn cause(status: &Status) -> Option<(String, Sure)> {
+    let root = status.root()?;
+    let (rule, seen) = (diagnosis::rule(root.rule)?, seen(status, root));
+    let doubt = doubt(status, root, rule);
+    // That no API server works is a symptom, too. One that has ended may have said why.
+    let all_apis = rule.part == Part::Api && rule.class.hurts() && rule.ill != Ill::Dead && level::no_api(status);
+    if is_symptom(rule.name) || all_apis {
+        let how = doubt.unwrap_or_else(|| where_to_look(rule).to_owned());
+        return Some((format!("not known yet why {seen}{TO_FIND_OUT}{how}"), Sure::Unsure));
+    }
+    let is_seen = level::present(status).any(|one| one.key == *root && one.last_seen.is_none());
+    Some(match doubt {
+        Some(how) => (format!("{seen}{TO_FIND_OUT}{how}"), Sure::Unsure),
+        None if is_seen && rule.ill == Ill::Wrong => (seen, Sure::Certain),
+        None => (seen, Sure::Likely),
+    })
+}
+
+/// Whether this finding only says what the state of the cluster says. As a root it explains nothing.
+pub(crate) fn is_symptom(finding: &str) -> bool {
+    let says_the_state = |rule: &Rule| rule.class == Class::Outage || rule.part == Part::Sight;
+    diagnosis::rule(finding).is_some_and(|rule| says_the_state(rule) && rule.ill != Ill::Wrong)
+}
+
+fn impact(finding: &str) -> Option<Impact> {
+    Some(diagnosis::rule(finding)?.stops()?.0)
+}
+
+/// What shows the cause of a symptom if defib has checked all that it can. The steps have the commands.
+fn where_to_look(rule: &Rule) -> &'static str {
+    match impact(rule.name) {
+        Some(Impact::VipUnreachable) => "see whether a node holds the VIP",
+        Some(Impact::VipUnusable) => "read the log of what answers at the VIP",
+        Some(Impact::NoWrites) => "read etcd's log: its members are slow, or do not reach each other",
+        Some(Impact::NodesNotReady) => "read the kubelet's log on one of these nodes",
+        Some(Impact::NoControllers | Impact::NoScheduling) => "read the log of its last container",
+        None if rule.part == Part::Sight => "check the link, the routes and the firewall of defib's host",
+        Some(Impact::NoAccess | Impact::NoApiServer) | None => "read the log of an API server, and its failed checks",
+    }
+}
+
+/// How to check the nearest finding that could explain the root and is unknown; none: there is no such finding.
+fn doubt(status: &Status, root: &FindingKey, rule: &Rule) -> Option<String> {
+    let here = |one: &&Unknown| one.key.subject.node().zip(root.subject.node()).is_none_or(|(one, root)| one == root);
+    let could_explain = |one: &'_ Unknown| {
+        let cause = diagnosis::rule(one.key.rule).filter(|cause| cause.part != Part::Sight)?;
+        map::link(cause, rule)?;
+        Some((!is_early(&one.why), std::cmp::Reverse(cause.part), how_to_check(one, cause)?))
+    };
+    status.unknown.iter().filter(here).filter_map(could_explain).min().map(|(.., how)| how)
+}
+
+/// None: a weakness that is not checked casts no doubt, nor does a probe that fails because of the root itself.
+fn how_to_check(one: &Unknown, rule: &Rule) -> Option<String> {
+    let part = rule.part.spec().name;
+    Some(match bare(&one.why) {
+        UnknownReason::Early(_) => format!("wait some seconds: defib begins to see that {}", title(&[&one.key])),
+        _ if !one.class.hurts() => return None,
+        // Other machines than those of Talos have no such credential.
+        UnknownReason::NotAsked(probe) if probe.spec().needs == Needs::Talos => {
+            format!("look on the node: without `talos` in defib.yaml, defib cannot check {part}")
+        }
+        UnknownReason::NotAsked(probe) => {
+            format!("add {} to defib.yaml: then defib can check {part}", probe.configured_by()?)
+        }
+        UnknownReason::OurSide { probe, .. } => {
+            format!("repair defib's access to {}: `defib check` shows what fails", probe.noun())
+        }
+        _ => return None,
+    })
+}
+
+/// The condition is seen, but has not lasted long enough to count.
+pub(crate) fn is_early(why: &UnknownReason) -> bool {
+    matches!(bare(why), UnknownReason::Early(_))
+}
+
+fn bare(why: &UnknownReason) -> &UnknownReason {
+    if let UnknownReason::Of(_, why) = why { bare(why) } else { why }
+}
+
+/// The root on every node that has it, with its evidence.
+fn seen(status: &Status, root: &FindingKey) -> String {
+    let alike = status.findings.iter().filter(|one| one.key.rule == root.rule && one.explained_by.is_empty());
+    let mut alike: Vec<&FindingKey> = alike.map(|one| &one.key).collect();
+    let open = status.findings.iter().find(|one| one.key == *root);
+    // A cause also counts while it is absent, if it keeps returning or if its effects last.
+    let gone = match status.worst().filter(|_| alike.is_empty() && open.is_none()) {
+        Some(incident) if incident.times > 1 => " again and again, but not now",
+        Some(_) => ". That has ended, but its effects last",
+        None => "",
+    };
+    let shared = status.shared.as_ref().map(|shared| {
+        format!(
+            ". It began on {} nodes within {}",
+            shared.nodes.len(),
+            Human(shared.within.max(Duration::from_secs(1)))
+        )
+    });
+    if alike.is_empty() {
+        alike.push(root);
+    }
+    // The figures belong to the root's node, which may not be the first in the list.
+    let whose = root.subject.node().filter(|_| alike.first() != Some(&root)).map(|node| format!("{node}: "));
+    let evidence = open.map(|one| one.evidence(status.now)).filter(|text| !text.is_empty());
+    let evidence = evidence.map(|text| format!(": {}{text}", whose.unwrap_or_default()));
+    let title = match status.route.ready.len() {
+        // The rule's title is the first sentence of the screen. What still works narrows the cause down.
+        ready @ 1.. if impact(root.rule) == Some(Impact::VipUnreachable) => {
+            format!("the VIP is dead while {ready} of {} API servers work", status.figures.len())
+        }
+        _ => title(&alike),
+    };
+    title + gone + &evidence.unwrap_or_default() + &shared.unwrap_or_default()
+}

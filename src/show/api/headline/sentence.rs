@@ -1,0 +1,131 @@
+//! The first sentence about a cluster: what its state means for people who use it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use defib_engine::diagnosis::{self, Impact, Rule};
+use defib_engine::finding::Class;
+use defib_engine::status::Status;
+
+use super::title;
+use crate::api::level::{self, Level};
+use crate::api::{About, grouped};
+
+pub(super) fn sentence(about: About<'_>, state: Level, status: &Status) -> String {
+    let unstable = match status.outages_over {
+        many if many > 1 => format!(" There were {many} outages recently."),
+        _ if state != Level::Risk && !status.passing.is_empty() => {
+            " Something failed again and again recently.".to_owned()
+        }
+        _ => String::new(),
+    };
+    match state {
+        Level::Well if status.outages_over > 1 => format!("People can use the cluster.{unstable}"),
+        Level::Well => "Everything that is watched answers as it should.".to_owned(),
+        Level::Unknown if status.cut_off => {
+            "defib itself is cut off: nothing that it watches answers, nor does anything else.".to_owned()
+        }
+        Level::Unknown => {
+            let untold = status.unknown.iter().filter(|one| one.class == Class::Outage);
+            // A probe that ran and failed says more than a probe that is not configured.
+            let why = untold.min_by_key(|one| one.why.not_asked().is_some());
+            let why = why.map_or_else(String::new, |one| format!(": {}", one.why));
+            format!("Whether people can use the cluster is not known{why}.")
+        }
+        Level::Risk => format!("People can use the cluster.{unstable} {}.", risks(status)),
+        Level::Degraded => {
+            let then = next_loss(status);
+            let ill = ill(status);
+            let ill = if ill.is_empty() { ill } else { format!(" Not well: {ill}.") };
+            let come_and_go = come_and_go(status);
+            format!("People can use the cluster.{unstable}{come_and_go}{then}{ill}")
+        }
+        Level::Outage => outage(about, status),
+    }
+}
+
+/// What one more failure would mean, as far as that is known.
+fn next_loss(status: &Status) -> String {
+    let thin = status.findings.iter().any(|finding| finding.key.rule == "etcd-quorum-thin");
+    let of = status.figures.len();
+    match level::apis_left(status) {
+        _ if thin => " The cluster fails if etcd loses one more member.".to_owned(),
+        _ if !level::present(status).any(|finding| finding.class.hurts()) || level::apis_unknown(status) => {
+            String::new()
+        }
+        Some(1) if of > 1 => match status.route.ready.as_slice() {
+            [only] => format!(" Only the API server of {only} works: do not restart {only}."),
+            _ => " Only one API server works. If it fails, nobody can use the API.".to_owned(),
+        },
+        Some(left) if left > 1 => format!(" {left} of {of} API servers work. Do not restart another one."),
+        _ => " The cluster can bear fewer failures now.".to_owned(),
+    }
+}
+
+/// What people notice first of all that they cannot do, and the first reason that is given.
+fn outage(about: About<'_>, status: &Status) -> String {
+    let is_open = |rule: &&&Rule| level::present(status).any(|finding| finding.key.rule == rule.name);
+    // Of two reasons for one impact, the one that is further from the ground is nearer to what people see.
+    let mut open: Vec<&Rule> = diagnosis::ALL.iter().rev().filter(is_open).copied().collect();
+    open.sort_by_key(|rule| Reverse(rule.part));
+    // That every node has lost its API server has no finding of its own.
+    let no_api = level::no_api(status).then_some((Impact::NoApiServer, ""));
+    let mut stops: Vec<_> = open.into_iter().filter_map(Rule::stops).chain(no_api).collect();
+    stops.sort_by_key(|(impact, _)| *impact);
+    let Some((impact, _)) = stops.first() else { return sentences(status, Level::Outage).join("; ") + "." };
+    let vip = about.watched.vip.as_deref().unwrap_or("the VIP");
+    let impact = match impact {
+        Impact::NoAccess => "Nobody can use the API",
+        Impact::VipUnreachable => &format!("The API cannot be reached at {vip}"),
+        Impact::NoApiServer => "No API server serves",
+        Impact::VipUnusable => &format!("The API cannot be used at {vip}"),
+        Impact::NoWrites => "Nothing can be written",
+        Impact::NodesNotReady => "Most nodes are NotReady, and their pods leave the Services",
+        Impact::NoControllers => "Nothing is replaced or scaled",
+        Impact::NoScheduling => "No new pod finds a node",
+    };
+    match stops.iter().find(|(_, why)| !why.is_empty()) {
+        Some((_, why)) => format!("{impact}: {why}."),
+        None => format!("{impact}."),
+    }
+}
+
+/// The nodes that have lost something, and what the cluster as a whole has lost.
+fn ill(status: &Status) -> String {
+    let lost = level::present(status).filter(|finding| Level::of_rule(finding.key.rule) == Some(Level::Degraded));
+    let words = lost.map(|finding| match finding.key.subject.node() {
+        Some(node) => node.clone(),
+        None => title(&[&finding.key]),
+    });
+    Vec::from_iter(words.collect::<BTreeSet<String>>()).join(", ")
+}
+
+/// The nodes whose API servers fail again and again, and work at the moment.
+fn come_and_go(status: &Status) -> String {
+    let passing = status.passing.iter().filter(|key| Level::of_rule(key.rule) == Some(Level::Degraded));
+    let ill: Vec<_> = level::present(status).filter(|one| one.class.hurts()).map(|one| &one.key.subject).collect();
+    let passing = passing.filter(|key| !ill.contains(&&key.subject));
+    let nodes: BTreeSet<&str> = passing.filter_map(|key| key.subject.node()).map(String::as_str).collect();
+    if nodes.is_empty() { String::new() } else { format!(" Unstable: {}.", Vec::from_iter(nodes).join(", ")) }
+}
+
+/// The first risk in a sentence, and the number of other risks.
+fn risks(status: &Status) -> String {
+    let returns = status.findings.iter().filter(|one| one.class == Class::Risk && status.passing.contains(&one.key));
+    let returns = grouped(returns.map(|one| (one.key.rule, &one.key)));
+    let mut risks = sentences(status, Level::Risk);
+    risks.extend(returns.iter().map(|(_, alike)| format!("again and again, {}", title(alike))));
+    let first = risks.first().map_or_else(String::new, |first| format!("At risk: {first}"));
+    match risks.len() {
+        0 | 1 => first,
+        2 => format!("{first}, and another risk"),
+        many => format!("{first}, and {} other risks", many - 1),
+    }
+}
+
+/// The present findings of a level, each as one sentence with all its nodes.
+fn sentences(status: &Status, level: Level) -> Vec<String> {
+    let of_level = level::present(status).filter(|finding| Level::of_rule(finding.key.rule) == Some(level));
+    let alike = grouped(of_level.map(|finding| (finding.key.rule, &finding.key)));
+    alike.iter().map(|(_, alike)| title(alike)).collect()
+}

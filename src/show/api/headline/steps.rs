@@ -1,0 +1,89 @@
+//! What a person can do, with the commands to type.
+
+use defib_engine::diagnosis::{self, Place};
+use defib_engine::finding::{Class, FindingKey};
+use defib_engine::status::{Finding, Status};
+
+use super::doing::waits_for_recover;
+use crate::api::{About, Level};
+
+/// The first step if the root began on most nodes together.
+const SHARED: &str = "Look for what these nodes share before you restart one: a roll-out, a webhook, the load balancer, the network, their power.";
+/// How the first step begins if a proven playbook lacks only an operator's command.
+pub const RECOVER: &str = "Let defib repair it.";
+/// The step if defib cannot say whether the API works.
+const LOOK_YOURSELF: &str = "See for yourself whether the API works: `kubectl get --raw /readyz`.";
+
+/// What a person can do: the first step for each cause, then the remaining steps for the root. While a playbook repairs
+/// a node, no step for that node is shown.
+pub(super) fn next(
+    about: About<'_>,
+    (state, status): (Level, &Status),
+    root: Option<&FindingKey>,
+    also: &[Vec<&FindingKey>],
+) -> Vec<String> {
+    let treated = status.run.as_ref().filter(|run| run.repairs).map(|run| &run.node);
+    let steps = |key: &FindingKey| {
+        let node = key.subject.node();
+        if node.is_some() && node == treated {
+            return Vec::new();
+        }
+        let whose = |(written, step): (&str, String)| match node {
+            Some(node) if !also.is_empty() && !written.contains("{node}") => format!("{node}: {step}"),
+            _ => step,
+        };
+        open_steps(about, status, key).into_iter().map(whose).collect()
+    };
+    let announced = status.run.as_ref().is_some_and(|run| run.starts.is_some());
+    let wait = treated.filter(|_| state != Level::Well).map(|node| match announced {
+        true => "Wait. Or prevent the repair: `defib pause --reason WHY`.".to_owned(),
+        false => format!("Wait: defib is working on {node}."),
+    });
+    let mut own = root.map_or_else(Vec::new, steps).into_iter();
+    let first = own.next();
+    let others = also.iter().filter_map(|alike| steps(alike.first()?).into_iter().next());
+    let shared = status.shared.as_ref().filter(|_| treated.is_none()).map(|_| SHARED.to_owned());
+    // If the root has ended, what it has left behind comes first.
+    let (first, ended) = match status.findings.iter().any(|one| Some(&one.key) == root) {
+        true => (first, None),
+        false => (None, first),
+    };
+    let recover = waits_for_recover(about.mode, status).then(|| format!("{RECOVER} It asks first: `defib recover`."));
+    let look = (state == Level::Unknown).then(|| LOOK_YOURSELF.to_owned());
+    let lead = wait.or(recover).into_iter().chain(shared);
+    lead.chain(first).chain(others).chain(ended).chain(own).chain(look).collect()
+}
+
+/// What a person can do about an open finding; empty for a risk that is not present now.
+pub(in crate::api) fn steps_of(about: About<'_>, status: &Status, finding: &Finding) -> Vec<String> {
+    let gone = finding.class == Class::Risk && finding.last_seen.is_some();
+    if gone { Vec::new() } else { steps(about, status, &finding.key) }
+}
+
+/// What a person can do about a finding, with the commands.
+pub fn steps(about: About<'_>, status: &Status, key: &FindingKey) -> Vec<String> {
+    open_steps(about, status, key).iter().map(|(_, step)| about.typed(step)).collect()
+}
+
+/// The steps of a finding that still need to be done: each as its rule has it, and with its placeholders filled in.
+pub(in crate::api) fn open_steps(about: About<'_>, status: &Status, key: &FindingKey) -> Vec<(&'static str, String)> {
+    let address = |node: &str| about.watched.address(node);
+    let node = key.subject.node().map(String::as_str);
+    let figures = key.subject.node().and_then(|node| status.figures.get(node));
+    let addresses = about.watched.addresses.join(",");
+    let of_workers = status.workers.as_ref().and_then(|workers| diagnosis::of_workers(workers, key.rule));
+    // The values of a finding about the whole cluster are the same on every node.
+    let valued = figures.or(status.figures.values().next().filter(|_| node.is_none()));
+    let place = Place {
+        values: of_workers.as_ref().or(valued.map(|figures| &figures.values)),
+        ready: status.route.ready.first().and_then(|node| address(node)),
+        holder: status.vip_holder.as_deref().and_then(address),
+        vm: figures.and_then(|figures| figures.vm),
+        has_priority: figures.is_some_and(|figures| figures.has_priority),
+        neighbour: figures.and_then(|figures| figures.neighbour),
+        defib: status.figures.values().find_map(|figures| figures.defib.as_ref()),
+        ..about.watched.place(node, &addresses)
+    };
+    let written = diagnosis::rule(key.rule).map_or(&[][..], |rule| rule.steps(about.watched.talos));
+    written.iter().filter(|step| place.needs(step)).map(|step| (*step, place.fill(step))).collect()
+}

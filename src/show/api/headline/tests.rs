@@ -1,0 +1,193 @@
+//! The first lines for statuses that are made by hand.
+
+use defib_engine::finding::{Layer, Subject};
+use defib_engine::hold::{AUTHORITY, Hold, Judgement, Lift};
+use defib_engine::observation::ProbeKind;
+use defib_engine::proof::Proof;
+use defib_engine::reason::{Reason, UnknownReason};
+use defib_engine::record::IncidentState;
+use defib_engine::settings::Mode;
+use defib_engine::status::{Decision, Figures, Proposed, Unknown};
+use defib_engine::time::{Tick, UnixMs};
+
+use super::*;
+use crate::api::Watched;
+
+#[test]
+fn what_an_operator_is_to_type_names_the_cluster_where_there_are_several() {
+    let watched = Watched { name: "prod".to_owned(), talos: true, beside: true, ..Watched::default() };
+    let doing = |check, lifts, proposal| {
+        let holds = vec![Hold { check, reason: Reason::new("It failed", Vec::new()), lifts }];
+        let (playbook, node) = ("restart-kubelet".to_owned(), "cp1".to_owned());
+        let finding = FindingKey { rule: "apiserver-down", subject: Subject::Node(node.clone()) };
+        let judgement = Judgement { holds, ..Judgement::default() };
+        let decisions =
+            vec![Decision { playbook, node, finding, judgement, proof: Proof::Drilled { test: "", often: "" } }];
+        headline(watched.about(Mode::Ask), Some(&Status { decisions, proposal, ..Status::default() })).doing
+    };
+    let failed = doing("when", Lift::Ack, None);
+    let then = "Repair cp1 by hand, then run `defib ack --playbook restart-kubelet --node cp1 --cluster prod`.";
+    assert!(failed.ends_with(then), "{failed}");
+    let (run, until) = ("R-3".to_owned(), UnixMs(0));
+    let proposal = Proposed { run, playbook: "restart-kubelet".to_owned(), node: "cp1".to_owned(), until };
+    let waits = doing(AUTHORITY, Lift::Approval, Some(proposal));
+    assert!(waits.ends_with("restart-kubelet on cp1: `defib approve R-3 --cluster prod`."), "{waits}");
+}
+
+#[test]
+fn the_cause_is_a_finding_that_nothing_explains_on_every_node_that_has_it() {
+    let key = |rule, node: &str| FindingKey { rule, subject: Subject::Node(node.to_owned()) };
+    let finding = |node: &str, explained_by| Finding {
+        key: key("apiserver-down", node),
+        layer: Layer::Apiserver,
+        class: Class::Outage,
+        since: UnixMs(0),
+        last_seen: None,
+        text: format!("the port of {node} is closed"),
+        explained_by,
+    };
+    let findings =
+        vec![finding("cp1", Vec::new()), finding("cp2", vec![key("kubelet-down", "cp2")]), finding("cp3", Vec::new())];
+    let incident = |root: FindingKey| Incident {
+        id: "I-1".to_owned(),
+        opened: Tick(0),
+        root,
+        findings: findings.iter().map(|one| one.key.clone()).collect(),
+        state: IncidentState::Open,
+        times: 1,
+        first: Tick(0),
+    };
+    let said_of = |incident: Incident| {
+        let incidents = vec![incident];
+        cause(&Status { findings: findings.clone(), incidents, ..Status::default() }).unwrap().0
+    };
+    let said = |root| said_of(incident(root));
+    let down = "the API server of cp1 does not run (also cp3)";
+    assert_eq!(said(key("apiserver-down", "cp1")), format!("{down}: the port of cp1 is closed"));
+    assert_eq!(said(key("apiserver-down", "cp3")), format!("{down}: cp3: the port of cp3 is closed"));
+    let gone = || incident(key("machine-memory-short", "cp2"));
+    assert_eq!(said_of(gone()), "cp2 is short of memory. That has ended, but its effects last");
+    assert_eq!(said_of(Incident { times: 3, ..gone() }), "cp2 is short of memory again and again, but not now");
+}
+
+#[test]
+fn every_finding_says_what_is_wrong_and_what_a_person_can_do() {
+    for rule in diagnosis::ALL {
+        let said = !rule.title.is_empty() && !rule.next.is_empty() && rule.next.len() <= 3;
+        assert!(said && rule.next.iter().all(|step| step.ends_with('.')), "{}", rule.name);
+    }
+}
+
+#[test]
+fn every_outage_has_its_sentence() {
+    let wrong = diagnosis::ALL.iter().filter(|rule| (rule.class == Class::Outage) != rule.stops().is_some());
+    assert_eq!(wrong.map(|rule| rule.name).collect::<Vec<_>>(), [""; 0]);
+}
+
+/// `vip-lost`, or `apiserver-down cp1`.
+fn key(named: &'static str) -> FindingKey {
+    let (rule, subject) =
+        named.split_once(' ').map_or((named, Subject::Cluster), |(rule, node)| (rule, Subject::Node(node.to_owned())));
+    FindingKey { rule, subject }
+}
+
+/// Three nodes with these findings. The first is the root.
+fn cluster(open: &[&'static str]) -> Status {
+    let finding = |named: &&'static str| {
+        let (key, text, explained_by) = (key(named), "evidence".to_owned(), Vec::new());
+        let rule = diagnosis::rule(key.rule).unwrap();
+        Finding { key, layer: rule.layer(), class: rule.class, since: UnixMs(0), last_seen: None, text, explained_by }
+    };
+    let incident = open.first().map(|root| Incident {
+        id: "I-1".to_owned(),
+        opened: Tick(0),
+        root: key(root),
+        findings: open.iter().copied().map(key).collect(),
+        state: IncidentState::Open,
+        times: 1,
+        first: Tick(0),
+    });
+    Status {
+        findings: open.iter().map(finding).collect(),
+        incidents: incident.into_iter().collect(),
+        figures: ["cp1", "cp2", "cp3"].map(|node| (node.to_owned(), Figures::default())).into(),
+        ..Status::default()
+    }
+}
+
+fn told(status: &Status) -> Headline {
+    headline(Watched::default().about(Mode::Observe), Some(status))
+}
+
+#[test]
+fn who_is_affected_follows_what_stops() {
+    let nothing_works = "Running pods go on, but nothing new starts, what fails is not replaced, and kubectl does not";
+    let all_apis = ["apiserver-down cp1", "apiserver-hung cp2", "machine-unreachable cp3"];
+    for (open, said) in [
+        (&all_apis[..], nothing_works),
+        (&["certificate-expired"], nothing_works),
+        (&["etcd-quorum-lost"], nothing_works),
+        (&["etcd-no-space", "vip-lost"], nothing_works),
+        (&["etcd-no-space"], "is not replaced, and kubectl cannot change anything."),
+        (&["vip-lost"], "Running pods go on, but whatever uses the VIP cannot reach the API"),
+        (&["node-leases-stopped"], "Applications fail: pods on the NotReady nodes get no traffic; the API works."),
+        (&["vip-lost", "node-leases-stopped"], "get no traffic; whatever uses the VIP"),
+        (&["controller-manager-down"], "Running pods go on, but lost pods are not replaced"),
+        (&["scheduler-down"], "Running pods go on, but new pods stay Pending"),
+        (&["nodes-lost"], "Pods on the lost nodes get no traffic; other pods go on, and kubectl works."),
+        (&["scheduler-down", "nodes-lost"], "Pods on the lost nodes get no traffic; new pods stay Pending"),
+        (&["machine-unreachable cp2"], "Only pods on cp2, if any; other pods go on"),
+        (&["apiserver-down cp1"], "Nobody so far"),
+        (&["etcd-near-quota cp1"], "Nobody so far"),
+        (&["apiserver-slow cp1"], "may be slow"),
+        (&["vip-hidden"], "cannot reach the VIP from defib's host"),
+    ] {
+        let affected = told(&cluster(open)).affected.unwrap();
+        assert!(affected.contains(said) && affected.matches('.').count() == 1, "{open:?}: {affected}");
+    }
+    assert_eq!(told(&cluster(&[])).affected, None);
+    assert_eq!(told(&Status { cut_off: true, ..cluster(&["vip-lost"]) }).affected.as_deref(), Some(NOT_KNOWN));
+    let flaps = Status { passing: [key("apiserver-not-ready cp1")].into(), ..cluster(&["apiserver-not-ready cp1"]) };
+    assert!(told(&flaps).affected.unwrap().ends_with("may fail at times."));
+}
+
+#[test]
+fn no_outage_is_given_as_its_own_cause_unless_it_names_its_reason() {
+    let mut own = Vec::new();
+    for rule in diagnosis::ALL.iter().filter(|rule| rule.class == Class::Outage) {
+        let Headline { cause, sure, affected, .. } = told(&cluster(&[rule.name]));
+        assert!(!affected.unwrap().starts_with("Nobody"), "{}", rule.name);
+        let cause = cause.unwrap();
+        if sure.as_deref() == Some("certain") {
+            own.push(rule.name);
+        } else {
+            assert_eq!(sure.as_deref(), Some("unsure"), "{cause}");
+            assert!(cause.starts_with("not known yet why ") && cause.contains(TO_FIND_OUT), "{cause}");
+        }
+    }
+    assert_eq!(own, ["etcd-corrupt", "etcd-no-space", "certificate-expired"]);
+    let hung = told(&cluster(&["apiserver-hung cp1", "apiserver-hung cp2", "apiserver-hung cp3"]));
+    assert!(hung.cause.unwrap().starts_with("not known yet why the API server of cp1 does not answer"));
+}
+
+#[test]
+fn what_could_explain_the_root_and_is_unchecked_makes_defib_unsure_and_says_what_decides() {
+    let beside = |unknown: &'static str, why| {
+        let (key, rule) = (key(unknown), diagnosis::rule(key(unknown).rule).unwrap());
+        let unknown = vec![Unknown { key, layer: rule.layer(), class: rule.class, why }];
+        let (cause, sure) = cause(&Status { unknown, ..cluster(&["apiserver-down cp1"]) }).unwrap();
+        (sure, cause.split_once(TO_FIND_OUT).map_or(String::new(), |(_, how)| how.to_owned()))
+    };
+    let (sure, how) = beside("etcd-member-down cp1", UnknownReason::NotAsked(ProbeKind::EtcdStatus));
+    assert!(sure == Sure::Unsure && how.starts_with("add `etcd` or `talos` to defib.yaml"), "{how}");
+    let (sure, how) = beside("machine-memory-short cp1", UnknownReason::Early(String::new()));
+    assert!(sure == Sure::Unsure && how.ends_with("begins to see that cp1 is short of memory"), "{how}");
+    // Another node, a weakness that nothing hints at, and an effect.
+    for unknown in ["kubelet-down cp2", "machine-memory-short cp1", "scheduler-down"] {
+        let why = UnknownReason::NotAsked(ProbeKind::TalosServices);
+        assert_eq!(beside(unknown, why), (Sure::Likely, String::new()), "{unknown}");
+    }
+    let mut old = cluster(&["etcd-no-space"]);
+    old.findings[0].last_seen = Some(UnixMs(0));
+    assert_eq!(Sure::of(&old), Some(Sure::Likely));
+}
