@@ -36,6 +36,8 @@ mod notify;
 mod prometheus;
 #[path = "cli/proxmox.rs"]
 mod proxmox;
+#[path = "cli/recover.rs"]
+mod recover;
 #[path = "cli/rehearse.rs"]
 mod rehearse;
 #[path = "cli/reload.rs"]

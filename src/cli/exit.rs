@@ -9,7 +9,8 @@
 //! | 4 | unknown: an outage cannot be excluded; `status`: no daemon answers | unknown | no daemon answers |
 //! | 5 | degraded: a node no longer does its part, and people can use the cluster; with `--strict` also: at risk | | |
 //!
-//! `recover --dry-run` is also 0 if nothing blocks the plan.
+//! `recover --dry-run` is also 0 if nothing blocks the plan. After `recover` has acted on a terminal or with
+//! `--until-well`, the first column applies.
 //!
 //! Precedence: 2, 1, 3, 4, 5, 0. Output that cannot be written (a full disk) is 4; a closed pipe is not.
 

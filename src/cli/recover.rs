@@ -3,8 +3,10 @@
 //! With a daemon, the command goes through its socket, so that limits and single flight apply. Without one, the same
 //! loop runs in this process under the journal's lock, and this command reaches it over the same socket. Nothing is
 //! done without an operator's consent: an answer on a terminal (the default is No), or `--yes`. If the plan changes
-//! after it was shown, it is shown again.
+//! after it was shown, it is shown again. What a yes covers is in `consent`, and what follows it in `course`.
 
+mod consent;
+mod course;
 mod follow;
 pub(super) mod plan;
 
@@ -12,13 +14,12 @@ use std::cell::Cell;
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use defib_engine::action::ActionClass;
 use defib_engine::playbook::Playbook;
 use serde::Serialize;
 
 use super::call::{CallError, Caller, unreached};
 use super::{Exit, Output, again, complain, error_line, known_node, out_json, real, runtime, show, the_one, wrapped};
-use crate::api::{self, CommandRequest, LiftedBy, OTHERWISE, Offer, Said, State};
+use crate::api::{self, CommandRequest, LiftedBy, OTHERWISE, Offer, State};
 use crate::config::{Cluster, Config, Mode};
 use crate::daemon::{self, DaemonError};
 use crate::journal::{self, Body, JournalError, NewRecord};
@@ -41,14 +42,16 @@ const JUDGED_WITHIN: Duration = Duration::from_secs(20);
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    defib recover                                  diagnose, show the plan, ask, act, verify\n  \
+    defib recover                                  show the plan, ask, act, until the cluster is well\n  \
     defib recover --dry-run                        show the plan with every check, and do nothing\n  \
     defib recover --dry-run --all                  the same, and why every other playbook would run or not\n  \
     defib recover --playbook restart-kubelet --node cp2\n  \
-    defib recover --yes --output json              for programs: never asks\n  \
+    defib recover --yes --output json              for programs: one action, and no question\n  \
+    defib recover --yes --until-well               every action of the plan, and no question\n  \
     defib recover --yes --pass-limits --confirm cp2\n\n\
     Exit codes: 0 recovered, or nothing to do; 1 acted and not recovered, or the outage goes on;\n\
-    2 misuse; 3 held; 4 cannot tell.\n\
+    2 misuse; 3 held; 4 cannot tell. After an action on a terminal or with --until-well, the state\n\
+    of the cluster decides: 0 healthy or at risk, 1 outage, 4 unknown, 5 degraded.\n\
     With --dry-run 0 means that nothing holds the plan, or that there is nothing to do")]
 pub(super) struct Typed {
     /// In which cluster; may be left out where there is one
@@ -66,9 +69,12 @@ pub(super) struct Typed {
     /// Show every playbook on every node, also those that no open finding calls for, and what blocks each
     #[arg(long, requires = "dry_run", conflicts_with = "yes")]
     all: bool,
-    /// Do not ask
+    /// Do not ask, and take one action
     #[arg(short, long)]
     yes: bool,
+    /// With --yes: take every action of the plan, one at a time, until the cluster is well
+    #[arg(long, requires = "yes")]
+    until_well: bool,
     /// Skip the time for which the playbook's finding must have been open
     #[arg(long)]
     waive_for: bool,
@@ -78,12 +84,19 @@ pub(super) struct Typed {
     /// The node's name, as your consent to a reboot or to --pass-limits
     #[arg(long, value_name = "NODE")]
     confirm: Option<String>,
-    /// How long to wait for a blocked playbook (without a daemon: 45s)
+    /// How long to wait for a blocked playbook (without a daemon: 45s), and for the cluster after an action (1m)
     #[arg(long, value_name = "DURATION", value_parser = super::duration)]
     wait: Option<Duration>,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
     output: Output,
+}
+
+impl Typed {
+    /// Whether the command goes on after its first action. Scripts that were written for one action get one.
+    fn converses(&self) -> bool {
+        self.until_well || !self.yes && self.output == Output::Text
+    }
 }
 
 /// The result, for programs.
@@ -105,7 +118,10 @@ struct Ended {
     plan: Option<Offer>,
     /// Every plan that matches the arguments.
     plans: Vec<Offer>,
+    /// The last run.
     run: Option<String>,
+    /// Every run, the first one first.
+    runs: Vec<String>,
     /// The cluster after the run, as in `status`; null: nothing ran, or the daemon no longer answers.
     after: Option<api::Headline>,
 }
@@ -116,7 +132,7 @@ struct End {
     result: &'static str,
     text: String,
     /// The cluster after a run.
-    after: Option<api::Headline>,
+    after: Option<Box<State>>,
 }
 
 impl End {
@@ -297,6 +313,7 @@ struct Talk<'a> {
 }
 
 /// The diagnosis and the plans.
+#[derive(Clone)]
 struct Found {
     state: State,
     plans: Vec<Offer>,
@@ -319,76 +336,6 @@ impl<'a> Talk<'a> {
     /// Checks that a daemon answers and watches the cluster.
     async fn answered(&self) -> Result<(), CallError> {
         self.state().await.map(drop)
-    }
-
-    /// Everything from the diagnosis to the last sentence.
-    async fn whole(&self) -> Exit {
-        let mut found = match self.diagnose().await {
-            Ok(found) => found,
-            Err(error) => return self.lost(&error),
-        };
-        let mut again = false;
-        loop {
-            let chosen = found.plans.iter().find(|plan| plan.would).cloned();
-            if self.typed.output == Output::Text {
-                self.show(&found, chosen.as_ref(), again);
-            }
-            let Some(plan) = chosen else {
-                let end = plan::nothing(&found.state, &found.plans);
-                return self.say(end, &found, None, None);
-            };
-            if self.typed.dry_run {
-                let text = format!(
-                    "every check passes: defib would run {} on {}. Nothing was changed",
-                    plan.playbook, plan.node
-                );
-                return self.say(End::new(Exit::Well, "would", text), &found, Some(plan), None);
-            }
-            // A consent on the command line was for the earlier plan.
-            if again && (self.typed.yes || !asks(self.typed)) {
-                let text = "the plan changed after it was chosen; nothing was done, ask again".to_owned();
-                return self.say(End::new(Exit::Held, "held", text), &found, Some(plan), None);
-            }
-            if let Err(text) = self.permitted(&plan).await {
-                let exit = if asks(self.typed) { Exit::Held } else { Exit::Misuse };
-                return self.say(End::new(exit, "declined", text), &found, Some(plan), None);
-            }
-            let after = self.revision().await;
-            self.asked_for.set(true);
-            let answer = match self.caller.command("recover", &self.asked(Some(&plan), false)).await {
-                Ok(answer) => answer,
-                Err(error) => return self.lost(&error),
-            };
-            match answer.answer {
-                Said::Started => {
-                    let run = answer.run.unwrap_or_default();
-                    let end = self.follow(&run, after, &found.state.process).await;
-                    let end = end.with_cluster(self.state().await.ok().map(|state| state.headline));
-                    return self.say(end, &found, Some(plan), Some(run));
-                }
-                Said::Changed => {
-                    self.asked_for.set(false);
-                    found = found.with(self.ours(answer.plans));
-                    again = true;
-                }
-                Said::Held => {
-                    found = found.with(self.ours(answer.plans));
-                    if self.typed.output == Output::Text {
-                        self.show(&found, None, true);
-                    }
-                    return self.say(End::new(Exit::Held, "held", answer.text), &found, Some(plan), None);
-                }
-                Said::Nothing | Said::Done | Said::Preview => {
-                    return self.say(End::new(Exit::Well, "nothing-to-do", answer.text), &found, Some(plan), None);
-                }
-                Said::Refused => {
-                    return self.say(End::new(Exit::Held, "held", answer.text), &found, Some(plan), None);
-                }
-                Said::Unknown => {
-                    return self.say(End::new(Exit::CannotTell, "cannot-tell", answer.text), &found, Some(plan), None);
-                }
-            }
-        }
     }
 
     /// The diagnosis and the plans, once the cluster is judged.
@@ -458,46 +405,20 @@ impl<'a> Talk<'a> {
         }
     }
 
-    /// The operator's consent to this plan, or the reason why there is none.
-    async fn permitted(&self, plan: &Offer) -> Result<(), String> {
-        let typed = self.typed;
-        if let Some(node) = typed.confirm.as_ref().filter(|node| **node != plan.node) {
-            return Err(format!("the plan is for {}, and --confirm names {node}; nothing was done", plan.node));
-        }
-        let erases = plan.class == ActionClass::Erasing.name();
-        let by_name = typed.pass_limits || erases || plan.class == ActionClass::Disruptive.name();
-        if typed.yes && (!by_name || typed.confirm.is_some()) {
-            return Ok(());
-        }
-        if !asks(typed) {
-            let (class, node) = (&plan.class, &plan.node);
-            return Err(format!(
-                "an action that is {class} demands the node's name: say --confirm {node}; nothing was done"
-            ));
-        }
-        let what = format!("Run {} on {} of cluster {}", plan.playbook, plan.node, self.cluster);
-        let (question, wanted) = if by_name && typed.confirm.is_none() {
-            let hurts = match (erases, typed.pass_limits) {
-                (true, _) => "which takes the whole node down and erases what it keeps, volumes of pods too",
-                (false, true) => "past its limits",
-                (false, false) => "which takes the whole node down",
-            };
-            (format!("{what}, {hurts}? Type the node's name to do it: "), vec![plan.node.as_str()])
-        } else {
-            let harmless = plan.class == ActionClass::Harmless.name();
-            let only = if harmless { ", which only saves logs and changes nothing" } else { "" };
-            (format!("{what}{only}? [y/N] "), vec!["y", "Y", "yes"])
-        };
-        let answer = plan::ask(&question).await;
-        if wanted.contains(&answer.trim()) { Ok(()) } else { Err("declined; nothing was done".to_owned()) }
-    }
-
+    /// The state of the cluster and the plan. `again`: only the plan, which has changed.
     fn show(&self, found: &Found, chosen: Option<&Offer>, again: bool) {
+        if self.typed.output != Output::Text {
+            return;
+        }
         if again {
             show("The plan has changed:");
         } else {
-            let notices = plan::notices(&found.state);
-            picture::top(&found.state, &notices, self.defib, self.alone).iter().for_each(|line| show(line));
+            let mut state = found.state.clone();
+            // The plan follows, so no step asks for this command.
+            state.headline.next.retain(|step| !step.starts_with(api::RECOVER));
+            // What defib would do or waits for follows, too.
+            let idle = self.alone || state.run.is_none() && state.harm.is_none();
+            picture::top(&state, &plan::notices(&state), self.defib, idle).iter().for_each(|line| show(line));
         }
         let named = self.typed.playbook.is_some() || self.typed.node.is_some();
         let whole: Vec<_> = match chosen {
@@ -525,7 +446,7 @@ impl<'a> Talk<'a> {
     }
 
     /// The last sentence.
-    fn say(&self, end: End, found: &Found, plan: Option<Offer>, run: Option<String>) -> Exit {
+    fn say(&self, end: End, found: &Found, plan: Option<Offer>, runs: Vec<String>) -> Exit {
         if self.typed.output == Output::Json {
             let rest = found.rest.iter().filter(|_| self.typed.all);
             let ended = Ended {
@@ -540,13 +461,17 @@ impl<'a> Talk<'a> {
                 root: found.state.root.clone(),
                 plan,
                 plans: found.plans.iter().chain(rest).cloned().collect(),
-                run,
-                after: end.after,
+                run: runs.last().cloned(),
+                runs,
+                after: end.after.map(|after| after.headline),
             };
             return out_json(&ended).max(end.exit);
         }
         wrapped(std::iter::once(format!("{}: {}", self.cluster, end.text)));
-        wrapped(end.after.iter().flat_map(|after| follow::last_lines(self.cluster, after, self.defib)));
+        if let Some(after) = &end.after {
+            show("");
+            picture::top(after, &plan::notices(after), self.defib, self.alone).iter().for_each(|line| show(line));
+        }
         end.exit
     }
 }

@@ -92,10 +92,9 @@ fn painted(line: &str) -> String {
         _ => None,
     };
     // How long it has lasted, in a first line such as `✗ OUTAGE prod for 12s: …`.
-    let lasts = (line.starts_with(['✗', '▼', '!', '?'])
-        && line.split(' ').nth(3 + usize::from(line.starts_with("! AT "))) == Some("for"))
-    .then(|| line.split(' ').find(|word| word.ends_with(':')))
-    .flatten();
+    let is_first = line.split(' ').next().and_then(colour).is_some();
+    let lasts = line.split(' ').take(6).skip_while(|word| *word != "for").nth(1);
+    let lasts = lasts.filter(|word| is_first && word.ends_with(':'));
     let mut begins = true;
     let words = line.split(' ').map(|word| {
         let heads = begins && word.len() > 2 && word.chars().all(|letter| letter.is_ascii_uppercase());

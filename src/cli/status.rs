@@ -120,7 +120,7 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
     let defib = again(config);
     if let Some(states) = live {
         let mode = states.first().map_or(&past.mode, |state| &state.mode);
-        let pause = if mode == "observe" {
+        let pause = if mode == "observe" || states.iter().all(|state| !state.pauses.is_empty()) {
             String::new()
         } else {
             format!(". Before you restart a node yourself: `{defib} pause --reason WHY`")

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib::api::Level;
+use defib::api::{Level, Sure};
 use defib_engine::diagnosis;
 use defib_engine::finding::{Class, FindingKey, Layer};
 use defib_engine::status::{Finding, Status};
@@ -30,6 +30,8 @@ pub(crate) type Key = (String, String);
 /// What the program says with some of the credentials.
 pub(crate) struct Told {
     pub(crate) answer: Answer,
+    /// How sure it is of the root; `None`: there is no incident.
+    pub(crate) sure: Option<Sure>,
     /// The open findings, each with those that explain it.
     open: BTreeMap<Key, Vec<Key>>,
     /// What it says that it cannot tell.
@@ -102,6 +104,7 @@ pub(crate) fn tell(text: &str, credentials: &str) -> Result<Told, String> {
     let open = |one: &Finding| (named(&one.key), one.explained_by.iter().map(named).collect());
     Ok(Told {
         answer: Answer { state, root, node, acts },
+        sure: Sure::of(status),
         open: status.findings.iter().map(open).collect(),
         unknown: status.unknown.iter().map(|one| named(&one.key)).collect(),
         hypervisor: credentials.contains("hypervisor"),

@@ -11,6 +11,7 @@ mod answer;
 mod chains;
 mod noise;
 mod score;
+mod sure;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -162,7 +163,9 @@ fn play_all<T: Sync, R: Send>(all: &[T], play: impl Fn(&T) -> Result<R, String> 
 }
 
 fn judge_cases(cases: &[Case], score: &mut Score, open: &mut Open) -> Result<(), String> {
-    for (case, plays) in cases.iter().zip(play_all(cases, Case::play)?) {
+    let played = play_all(cases, Case::play)?;
+    open.unlisted.extend(sure::judge(cases, &played));
+    for (case, plays) in cases.iter().zip(played) {
         let ((_, whole), parts) = plays.split_first().ok_or("a case was not played")?;
         let grade = case.right.grade(whole, whole);
         score.count(case.kind(), grade, case.right_at_first);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use defib_engine::record::RunEnd;
 
 use super::{End, LOOK_EVERY, Talk};
-use crate::api::{Headline, Level, Offer, Record};
+use crate::api::{Offer, Record};
 use crate::cli::call::CallError;
 use crate::cli::{Exit, Output, sentence};
 use crate::journal::{Body, Outcome, Reader};
@@ -28,8 +28,8 @@ impl Talk<'_> {
         told.ok().and_then(|told| told.last().map(|last| last.revision)).unwrap_or(0)
     }
 
-    /// Follows a run that this process started until it has ended. Returns the result.
-    pub(super) async fn follow(&self, run: &str, mut after: u64, process: &str) -> End {
+    /// Follows a run that this process started until it has ended. Returns the result, and whether the run helped.
+    pub(super) async fn follow(&self, run: &str, mut after: u64, process: &str) -> (End, bool) {
         let began = tokio::time::Instant::now();
         let mut phase = String::new();
         loop {
@@ -43,16 +43,17 @@ impl Talk<'_> {
                 Ok(looked) => looked,
                 Err(error) => {
                     let text = format!("{error}; whether {run} goes on is unknown, `defib status` tells");
-                    return End::new(Exit::CannotTell, "cannot-tell", text);
+                    return (End::new(Exit::CannotTell, "cannot-tell", text), false);
                 }
             };
             if state.process != process {
-                return remembered(self.caller.journal(), self.cluster, run);
+                return (remembered(self.caller.journal(), self.cluster, run), false);
             }
             for record in &told {
                 after = record.revision;
                 if let Some(end) = self.heard(run, record) {
-                    return end;
+                    let helped = |ended| matches!(ended, Some(RunEnd::Recovered | RunEnd::Helped));
+                    return (end, matches!(&record.body, Body::Run(run) if helped(run.end())));
                 }
             }
             match state.run.filter(|under_way| under_way.run == run) {
@@ -61,17 +62,17 @@ impl Talk<'_> {
                     phase = under_way.phase;
                 }
                 Some(_) => {}
-                None => return self.withdrawn(run).await,
+                None => return (self.withdrawn(run).await, false),
             }
             if began.elapsed() > RUN_WITHIN {
                 let text = format!("{run} has not ended within {} minutes", RUN_WITHIN.as_secs() / 60);
-                return End::new(Exit::CannotTell, "cannot-tell", text);
+                return (End::new(Exit::CannotTell, "cannot-tell", text), false);
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 
-    fn tell(&self, text: &str) {
+    pub(super) fn tell(&self, text: &str) {
         if self.typed.output == Output::Text {
             sentence(text);
         }
@@ -114,30 +115,6 @@ impl Talk<'_> {
         let why = why.unwrap_or_else(|| "a check no longer passed on fresh probes".to_owned());
         End::new(Exit::Held, "held", format!("{run} was not begun: {why}; nothing was done"))
     }
-}
-
-impl End {
-    /// The same with the cluster as it is now. A run that ended its own finding has not ended an outage that goes on.
-    pub(super) fn with_cluster(self, after: Option<Headline>) -> End {
-        if self.exit == Exit::Well && after.as_ref().is_some_and(|after| after.state == Level::Outage) {
-            let result = if self.result == "recovered" { "not-recovered" } else { self.result };
-            return End { exit: Exit::Unhealthy, result, text: format!("{}. The outage goes on", self.text), after };
-        }
-        End { after, ..self }
-    }
-}
-
-/// How the cluster is after a run, and what to type next.
-pub(super) fn last_lines(cluster: &str, after: &Headline, defib: &str) -> Vec<String> {
-    let state = after.state;
-    let mut lines = vec![format!("{} {} {cluster}: {}", state.sign(), state.title().to_uppercase(), after.sentence)];
-    if matches!(state, Level::Degraded | Level::Outage) {
-        lines.extend(after.cause.iter().map(|cause| format!("Cause: {cause}")));
-        lines.push(format!("Next: `{defib} recover` shows the next repair, or what you can do."));
-    } else if state != Level::Well {
-        lines.push(format!("Next: `{defib} check`."));
-    }
-    lines
 }
 
 /// What the journal says about a run after its daemon has ended.
@@ -184,20 +161,6 @@ mod tests {
         let (done, written) = std::sync::mpsc::channel();
         journal.append(batch, move |result| done.send(result).unwrap());
         written.recv().unwrap().unwrap();
-    }
-
-    #[test]
-    fn a_run_that_worked_ends_with_1_while_the_outage_goes_on() {
-        let ended = |state: &str| {
-            let after = serde_json::json!({"state": state, "sentence": "So it is.", "since_ms": null, "doing": ""});
-            let end = End::new(Exit::Well, "recovered", "gone").with_cluster(serde_json::from_value(after).ok());
-            (end.exit, end.result, last_lines("prod", &end.after.unwrap(), "defib").join("\n"))
-        };
-        assert_eq!(ended("well"), (Exit::Well, "recovered", "✓ HEALTHY prod: So it is.".to_owned()));
-        assert_eq!(ended("degraded").0, Exit::Well);
-        let (exit, result, lines) = ended("outage");
-        assert_eq!((exit, result), (Exit::Unhealthy, "not-recovered"));
-        assert!(lines.starts_with("✗ OUTAGE prod: So it is.\nNext: `defib recover`"), "{lines}");
     }
 
     #[test]

@@ -68,7 +68,7 @@ impl Page {
         self.parts.push(Part::Line(first.map(|line| line + " …").collect()));
     }
 
-    /// Adds a part with several forms, the longest first.
+    /// Adds a table with several forms, the longest first. After the shortest it is left out.
     pub(crate) fn shrinking(&mut self, mut forms: Vec<Vec<String>>) {
         forms.reverse();
         self.parts.push(Part::Shrinking(forms));
@@ -132,6 +132,7 @@ impl Page {
                 Some(format!("1 {}{rest}", first.trim_end_matches('s')))
             }
             Part::List(List { missing, noun, .. }) if *missing > 0 => Some(format!("{missing} {noun}")),
+            Part::Shrinking(forms) if forms.is_empty() => Some("the table".to_owned()),
             _ => None,
         });
         missing.collect::<Vec<_>>().join(", ")
@@ -224,9 +225,9 @@ mod tests {
         let lines = wrap(text, 4, 60);
         assert_eq!(lines[0], "On Proxmox, if it has less than it needs:");
         assert_eq!(lines[1], "    `qm set 101 --memory 5120`, then `qm reboot 101`.");
-        let around = |words| wrap(&format!("run `{}end`, and wait", "word ".repeat(words)), 10, 60);
-        assert_eq!(around(10), ["run", &format!("    `{}end`,", "word ".repeat(10)), "          and wait"]);
-        assert_eq!(around(30), ["run", &format!("          `{}end`,", "word ".repeat(30)), "          and wait"]);
+        let around = |words| wrap(&format!("then run `{}end`, and wait", "word ".repeat(words)), 10, 60);
+        assert_eq!(around(10), ["then run", &format!("    `{}end`,", "word ".repeat(10)), "          and wait"]);
+        assert_eq!(around(30), ["then run", &format!("          `{}end`,", "word ".repeat(30)), "          and wait"]);
         assert_eq!(rows(&around(30)), 5);
         let no_command = around(100);
         assert!(no_command.len() > 2 && no_command.iter().all(|line| line.len() <= 60), "{no_command:#?}");

@@ -313,6 +313,9 @@ pub fn explained(state: &State, notices: &[String], defib: &str) -> Vec<String> 
     notices.iter().for_each(|text| page.hanging(&typed(text, defib), TEXT_AT));
     state.restoration.iter().for_each(|plan| restore(plan, &mut page));
     page.list(state.causes_and_effects(defib));
+    if !matches!(state.headline.state, Level::Well | Level::Risk) {
+        state.places(&mut page);
+    }
     page.list(state.unchecked_list());
     state.risks_and_advice(defib).into_iter().for_each(|list| page.list(list));
     page.into_lines()

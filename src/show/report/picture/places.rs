@@ -22,7 +22,7 @@ impl State {
         };
         let whole = [vec![String::new()], form(|_| true)].concat();
         let wrong = if rows.iter().all(|(well, _)| *well) { Vec::new() } else { form(|well| !well) };
-        page.shrinking(vec![whole, form(|_| true), wrong, Vec::new()]);
+        page.shrinking(vec![whole, form(|_| true), wrong]);
     }
 
     /// The header if nodes are columns, and each row with whether all is healthy in it.
