@@ -68,7 +68,7 @@ fn play(story: &Story, mode: Mode, playbooks: &[Playbook]) -> (Vec<RecordRow>, V
     if story.on_hypervisor.is_some() {
         world::ask_hypervisor(&mut settings);
     }
-    let settled = Settled { mode, watched: vec![watched()], without_journal: None, model: true };
+    let settled = Settled { mode, watched: vec![watched()], model: true, ..Settled::default() };
     let at = |mono: Tick| Now { mono, wall: BEGINS.after(mono.since(Tick(0))) };
     let (first, mut second) = (Tick(0) + QUIET, Tick(10_000));
     let mut world = World::new(&settings, story.model(1), 1);

@@ -292,7 +292,7 @@ fn settled(settings: &Settings) -> Settled {
         owner: None,
         runbook: None,
     });
-    Settled { mode: settings.mode, watched: watched.collect(), without_journal: None, model: true }
+    Settled { watched: watched.collect(), model: true, canaries: true, ..super::settled::of_program(settings) }
 }
 
 fn started(rehearsal: &Rehearsal) -> Start {

@@ -1,6 +1,7 @@
 //! The settings that are in force, in the form that readers see, and that the journal's `start` row stores.
 
 use defib_engine::fleet::Settings;
+use defib_engine::proof::Proof;
 
 use crate::api::Watched;
 use crate::compose;
@@ -15,7 +16,15 @@ pub(super) fn settled(config: &Config, settings: &Settings, without_journal: Opt
         armed: armed(&cluster.name).unwrap_or_default(),
         ..compose::watched(cluster, config.clusters.len() > 1)
     };
-    Settled { mode: config.mode, watched: config.clusters.iter().map(watched).collect(), without_journal, model: false }
+    let watched = config.clusters.iter().map(watched).collect();
+    Settled { mode: config.mode, watched, without_journal, ..of_program(settings) }
+}
+
+/// The same without the clusters.
+pub(super) fn of_program(settings: &Settings) -> Settled {
+    let harmless = settings.playbooks.iter().filter(|one| one.proof == Proof::Harmless).map(|one| one.name.clone());
+    let canaries = !settings.canaries.is_empty();
+    Settled { mode: settings.mode, canaries, harmless: harmless.collect(), ..Settled::default() }
 }
 
 /// The part of the `start` row that describes the program and its settings, without its clusters.

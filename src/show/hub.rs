@@ -7,7 +7,7 @@
 //! previews, so that many readers cannot block a pause. Left out: who may send commands (the listeners), what an answer
 //! means (the engine), and how a configuration is loaded (the daemon).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub enum HubError {
 }
 
 /// The settings that apply to the whole program.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
     /// Whether it may act.
     pub mode: Mode,
@@ -60,6 +60,10 @@ pub struct Settled {
     pub without_journal: Option<String>,
     /// The clusters are a model. Every reader is informed of this.
     pub model: bool,
+    /// Network check addresses are configured.
+    pub canaries: bool,
+    /// The playbooks that change nothing.
+    pub harmless: BTreeSet<String>,
 }
 
 /// A command and the way to return its answer.
@@ -390,7 +394,7 @@ mod tests {
     use super::*;
 
     fn hub() -> (Hub, mpsc::Receiver<Question>) {
-        let settled = Settled { mode: Mode::Observe, watched: Vec::new(), without_journal: None, model: false };
+        let settled = Settled::default();
         Hub::new(Clock::start(), settled)
     }
 

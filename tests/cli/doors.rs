@@ -1,6 +1,6 @@
 //! The doors of the program: who finds a place, who is believed, how it is ended, and that what it says arrives.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
@@ -175,6 +175,33 @@ fn what_a_terminal_would_obey_reaches_no_reader() {
     assert!(code == 2 && complained.contains("pr\\u202eod"), "{complained}");
     daemon.signal(Signal::SIGTERM);
     assert!(!daemon.complained().contains(TURNS));
+}
+
+#[test]
+fn an_incident_that_has_ended_has_an_address_with_the_report_of_the_command_line() {
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
+    let kept = folder.path().join("kept");
+    let mut command = Command::new(DEFIB);
+    command.args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
+    let command = command.arg("--journal").arg(&kept).stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut daemon = Daemon(command.spawn().unwrap());
+    let mut lines = BufReader::new(daemon.0.stdout.take().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().contains("it goes on")));
+    let defib = |arguments: &[&str]| said(Command::new(DEFIB).args(arguments).current_dir(&kept).output().unwrap());
+    let get = |path: &str| exchange_at(port, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n"));
+    let address = "/clusters/model/incidents/I-1";
+    await_that("the healthy page links to the last outage", || get("/clusters/model").contains(address));
+    await_that("the uptime is counted", || get("/clusters/model").contains(" of outage in the "));
+
+    let report: serde_json::Value = serde_json::from_str(&defib(&["report", "I-1", "-o", "json"]).1).unwrap();
+    let outage = report["summary"][0]["text"].as_str().unwrap().split(": ").next().unwrap();
+    assert!(outage.starts_with("Outage of "), "{outage}");
+    let (page, text) = (get(address), get(&format!("{address}?as=markdown")));
+    assert!(page.contains(" 200 ") && page.contains(outage) && page.contains("Timeline (UTC)"), "{page}");
+    assert!(text.contains("text/plain") && text.contains("# I-1 of model") && text.contains(outage), "{text}");
+    for missing in ["/clusters/model/incidents/I-99", "/clusters/other/incidents/I-1"] {
+        assert!(get(missing).starts_with("HTTP/1.0 404"), "{missing}");
+    }
 }
 
 #[test]

@@ -49,7 +49,8 @@ impl Browser {
         let profile = tempfile::tempdir().unwrap();
         let line = format!(
             "for program in {PROGRAMS}; do command -v $program > /dev/null && exec $program --headless --no-sandbox \
-             --disable-gpu --remote-debugging-pipe --user-data-dir={} 3<&0 4>&1 1>&2; done; \
+             --disable-gpu --disable-quic --no-first-run --disable-background-networking --disable-component-update \
+             --disable-sync --remote-debugging-pipe --user-data-dir={} 3<&0 4>&1 1>&2; done; \
              echo 'no Chromium: deploy/setup.sh judges installs it' >&2; exit 1",
             profile.path().display()
         );

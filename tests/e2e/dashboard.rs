@@ -11,6 +11,7 @@ use crate::support::{Config, Daemon, Stage, await_that};
 
 const PAGE: &str = "http://127.0.0.1:9870/clusters/lab";
 const WIDE: (u32, u32) = (1280, 800);
+const PHONE: (u32, u32) = (390, 844);
 /// The narrowest phone.
 const NARROW: u32 = 320;
 const SOON: Duration = Duration::from_secs(60);
@@ -36,6 +37,9 @@ pub(crate) fn in_a_browser(stage: &Stage) {
     let here = "document.querySelectorAll('tr.vip td.well').length === 1";
     browser.until("the address stands on its holder", SOON, &format!("{here} && {}", text("ok on cp")));
     assert_eq!(browser.value("document.querySelectorAll('meter').length"), json!(0), "no limit is in use");
+    browser.until("the next certificate is named", SOON, &text("Next API server certificate"));
+    let days = "[...document.querySelectorAll('#days .days i')].slice(0, -2).map((day) => day.className)";
+    assert_eq!(browser.value(days), json!(vec!["gap"; 28]), "days that defib did not watch");
     browser.is_for_everybody("healthy");
     browser.picture("healthy");
 
@@ -56,9 +60,13 @@ pub(crate) fn in_a_browser(stage: &Stage) {
     browser.is_for_everybody("outage");
     browser.fits(NARROW);
     browser.picture("outage-on-a-phone");
+    steps_are_at_hand(&mut browser);
+    let report = browser.value("document.querySelector('#headline a[href*=incidents]').href");
     browser.size(WIDE.0, WIDE.1);
     stage.lab.heal().unwrap();
     browser.until("the open page shows that it is over", SOON, &well());
+
+    other_pages(&mut browser, report.as_str().unwrap());
 
     // A lost address shows the way past it, until the address has been well for a while.
     for node in defib_lab::Node::ALL {
@@ -78,6 +86,33 @@ pub(crate) fn in_a_browser(stage: &Stage) {
     acts_once(stage, &config, &daemon, &mut browser);
 
     stale_where_defib_is_gone(stage, &config, daemon, &mut browser);
+}
+
+/// On a phone the first step is in the first screen, and its command is one line that a button copies.
+fn steps_are_at_hand(browser: &mut Browser) {
+    browser.fits(PHONE.0);
+    let first = "document.querySelector('#now .steps li')?.getBoundingClientRect().bottom";
+    browser.until("the first step is in the first screen", SOON, &format!("{first} <= {}", PHONE.1));
+    let permissions = json!({"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]});
+    browser.ask("Browser.grantPermissions", permissions);
+    browser.ask("Emulation.setFocusEmulationEnabled", json!({"enabled": true}));
+    let click = "{ const one = document.querySelector('#now .command'); one.lastChild.click(); one.textContent }";
+    let command = browser.value(click);
+    let copied = format!("navigator.clipboard.readText().then((text) => text === {command})");
+    browser.until("the command is in the clipboard", SOON, &copied);
+}
+
+/// The report of an incident is still at its address after the cluster is healthy again.
+fn other_pages(browser: &mut Browser, report: &str) {
+    let recovery = format!("{PAGE}/recover");
+    for (address, words) in [(report, "Timeline (UTC)"), (recovery.as_str(), "defib recommends no action")] {
+        browser.go(address);
+        browser.until(words, SOON, &text(words));
+        browser.is_for_everybody(address);
+        browser.fits(NARROW);
+        browser.size(WIDE.0, WIDE.1);
+    }
+    browser.go(PAGE);
 }
 
 /// Killed: an open page says so by itself, and comes back by itself.
@@ -110,6 +145,8 @@ fn on_a_phone_and_without_a_script(browser: &mut Browser) {
     for shown in [well(), text("as of"), text("What happened"), text("Over time")] {
         browser.until("the page is whole without a script", SOON, &shown.replace("innerText", "textContent"));
     }
+    let dead = "[...document.querySelectorAll('button[type=button]')].some((button) => button.offsetParent)";
+    assert_eq!(browser.value(dead), json!(false), "a button that needs the script");
     browser.ask("Emulation.setScriptExecutionDisabled", json!({"value": false}));
     browser.size(WIDE.0, WIDE.1);
 }

@@ -4,6 +4,7 @@
 //! the same words. Left out: printing, which the command line does.
 
 pub mod blocked;
+pub mod incidents;
 pub mod layers;
 pub mod line;
 mod page;

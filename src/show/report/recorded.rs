@@ -178,7 +178,7 @@ mod tests {
 
     fn settled(clusters: usize) -> Settled {
         let watched = (0..clusters).map(|number| Watched { name: format!("c{number}"), ..Watched::default() });
-        Settled { mode: Mode::Act, watched: watched.collect(), without_journal: None, model: false }
+        Settled { mode: Mode::Act, watched: watched.collect(), ..Settled::default() }
     }
 
     fn at(ms: u64) -> Now {

@@ -73,6 +73,12 @@ impl Wish {
         let wished = [("waive_for", self.waive_for), ("pass_limits", self.pass_limits)];
         wished.into_iter().filter(|(_, wished)| *wished).map(|(name, _)| name)
     }
+
+    /// The same as the end of an address; empty without options.
+    pub(super) fn query(self) -> String {
+        let fields: Vec<String> = self.fields().map(|name| format!("{name}=yes")).collect();
+        if fields.is_empty() { String::new() } else { format!("?{}", fields.join("&")) }
+    }
 }
 
 /// The command in a submitted form.

@@ -7,6 +7,7 @@
 //! and pages that listen (`events`).
 
 mod act;
+mod archive;
 mod assets;
 mod connections;
 mod door;

@@ -299,7 +299,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_no_command_is_refused_and_a_rehearsal_says_that_it_is_one() {
         for model in [false, true] {
-            let settled = Settled { mode: Mode::Observe, watched: Vec::new(), without_journal: None, model };
+            let settled = Settled { mode: Mode::Observe, model, ..Settled::default() };
             let (hub, questions) = Hub::new(Clock::start(), settled);
             let hub = Arc::new(hub);
             drop(questions);

@@ -7,6 +7,7 @@
 //! | `/findings#NAME` | what each finding means, and what a person can do: alerts link to it |
 //! | `/clusters/NAME?window=15m` | one cluster |
 //! | `/clusters/NAME/logs/NODE?grep=oom` | the newest lines that a node has sent |
+//! | `/clusters/NAME/incidents/ID?as=markdown` | the report of an incident, as a page or as text |
 //! | `/api/v1/…` | the API's GETs, see `api`; its events and commands are served only over the socket |
 //! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `events` |
 //! | `/assets/…` | the style sheet, the script, the icons, see `assets` |
@@ -21,8 +22,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use defib_base::shown;
 use defib_engine::command::{Ask, Recover, Reply};
-use defib_journal::{Reader, RecordRow, Wanted};
+use defib_journal::{JournalError, Reader, RecordRow, Wanted};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, SET_COOKIE};
@@ -30,17 +32,20 @@ use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::Semaphore;
 
 use super::act::{self, Once, Wish};
+use super::archive::{self, LastOutages};
 use super::door::Door;
 use super::events::{self, Beats};
 use super::guard::{self, Form, Guard, Refusal, in_address, plain};
 use super::history::{self, Window};
-use super::page::{self, Age, Parts, Scene, Stamp, Tab};
+use super::page::{self, Age, Days, Parts, Quiet, Scene, Stamp, Tab};
 use super::workers::Workers;
 use super::{Answer, Programs, assets, routes, text};
-use crate::api::Watched;
-use crate::hub::Hub;
+use crate::api::{Level, Watched};
+use crate::hub::{Hub, Settled};
+use crate::report::postmortem;
 
 const HTML: &str = "text/html; charset=utf-8";
+const TEXT: &str = "text/plain; charset=utf-8";
 /// How long a form may take to arrive.
 const FORM_WITHIN: Duration = Duration::from_secs(5);
 /// The greatest length of a form's number in bytes: 64 random ones and the form's place on the page.
@@ -52,6 +57,8 @@ const FORGOTTEN: &str = "The form was taken; what it came to is among what happe
 const RECORDS_MAX: usize = 400;
 /// How many rows are read for the strips: more than a day with a change every five seconds.
 const ROWS_MAX: usize = 20_000;
+/// A longer list of clusters has no days: an open page gets the whole list with every change.
+const WITH_DAYS_MAX: usize = 24;
 /// The kinds of row in the timeline.
 const TIMELINE: [&str; 11] =
     ["start", "reload", "stop", "finding", "announced", "decision", "outcome", "run", "harm", "command", "route"];
@@ -65,6 +72,7 @@ pub struct Site {
     guard: Guard,
     door: Arc<Door>,
     once: Once,
+    last_outages: LastOutages,
     /// Pages are made on these threads.
     workers: Workers,
     /// Places for pages that listen.
@@ -89,8 +97,8 @@ impl Site {
     #[must_use]
     pub fn new(hub: Arc<Hub>, programs: Arc<Programs>, (guard, door): (Guard, Arc<Door>), journal: PathBuf) -> Site {
         let listeners = Arc::new(Semaphore::new(events::LISTENERS_MAX));
-        let (once, workers) = (Once::default(), Workers::default());
-        Site { hub, programs, journal, guard, door, once, workers, listeners }
+        let (once, last_outages, workers) = (Once::default(), LastOutages::default(), Workers::default());
+        Site { hub, programs, journal, guard, door, once, last_outages, workers, listeners }
     }
 
     /// Answers one request.
@@ -121,7 +129,7 @@ impl Site {
             return self.refused(StatusCode::METHOD_NOT_ALLOWED, "only GET and POST");
         }
         match path.split('/').collect::<Vec<_>>().as_slice() {
-            ["", ""] => self.front(),
+            ["", ""] => self.made(Site::front).await,
             ["", "findings"] => html(StatusCode::OK, page::findings(&self.tabs(), self.age())),
             ["", "open"] => self.opened(query.get("key")),
             ["", "events"] => {
@@ -137,23 +145,82 @@ impl Site {
             ["", "clusters", name, "logs", node] => {
                 self.logs(plain(name), plain(node), query.get("grep").to_owned()).await
             }
+            ["", "clusters", name, "incidents", id] => {
+                let (name, id, markdown) = (plain(name), plain(id), query.get("as") == "markdown");
+                self.made(move |site| site.incident(&name, &id, markdown)).await
+            }
             ["", "clusters", name] => {
-                let (site, name) = (Arc::clone(self), plain(name));
                 let (window, said) = (Window::named(query.get("window")), query.get("said").to_owned());
                 let stamp = self.stamp(headers);
-                let view = View { cluster: name, window, acts: stamp.is_some() };
-                let page = self.workers.run(move || site.cluster(&view, &said, stamp.as_ref())).await;
-                page.unwrap_or_else(|| self.refused(StatusCode::INTERNAL_SERVER_ERROR, "the page could not be made"))
+                let view = View { cluster: plain(name), window, acts: stamp.is_some() };
+                self.made(move |site| site.cluster(&view, &said, stamp.as_ref())).await
             }
             _ => self.missing(),
         }
+    }
+
+    /// Makes a page that reads the journal, beside the thread that answers.
+    async fn made(self: &Arc<Self>, make: impl FnOnce(&Site) -> Answer + Send + 'static) -> Answer {
+        let site = Arc::clone(self);
+        let page = self.workers.run(move || make(&site)).await;
+        page.unwrap_or_else(|| self.refused(StatusCode::INTERNAL_SERVER_ERROR, "the page could not be made"))
     }
 
     fn front(&self) -> Answer {
         if let [only] = self.hub.settled().watched.as_slice() {
             return elsewhere(&format!("/clusters/{}", in_address(&only.name)));
         }
-        html(StatusCode::OK, page::overview(&self.tabs(), self.age()))
+        html(StatusCode::OK, page::overview(&self.tabs(), &self.days(), self.age()))
+    }
+
+    /// The last days of every cluster, as far as the journal can be read.
+    fn days(&self) -> Days {
+        let (settled, now_ms) = (self.hub.settled(), self.age().as_of_ms);
+        let reader = Reader::open(&self.journal).ok().filter(|_| settled.watched.len() <= WITH_DAYS_MAX);
+        let days = |one: &Watched| Some((one.name.clone(), archive::days(reader.as_ref()?, &one.name, now_ms).ok()?));
+        settled.watched.iter().filter_map(days).collect()
+    }
+
+    /// The report of an incident.
+    fn incident(&self, name: &str, id: &str, markdown: bool) -> Answer {
+        let (settled, age) = (self.hub.settled(), self.age());
+        let Some(watched) = settled.watched.iter().find(|watched| watched.name == name) else { return self.missing() };
+        let read = Reader::open(&self.journal).and_then(|reader| {
+            let all = archive::incidents(&reader, watched)?;
+            let Some(one) = all.iter().find(|one| one.id.eq_ignore_ascii_case(id)) else { return Ok(None) };
+            Ok(archive::report(&reader, (watched, &settled), one, age.as_of_ms)?.map(|report| (report, all)))
+        });
+        let back = format!("/clusters/{}", in_address(name));
+        match read {
+            Ok(Some((report, _))) if markdown => {
+                let lines = postmortem::markdown(&report, "defib");
+                text(
+                    StatusCode::OK,
+                    TEXT,
+                    lines.iter().map(|line| format!("{}\n", shown::escaped(line))).collect::<String>(),
+                )
+            }
+            Ok(Some((report, all))) => {
+                html(StatusCode::OK, page::incident((watched, settled.mode), (&self.tabs(), age), &report, &all))
+            }
+            Ok(None) => {
+                let why = format!(
+                    "The journal has no incident {id} of {name}. If it has just begun, reload this page in five seconds."
+                );
+                html(StatusCode::NOT_FOUND, self.message("No such incident", &why, &back))
+            }
+            Err(error) => html(
+                StatusCode::SERVICE_UNAVAILABLE,
+                self.message("The journal cannot be read", &error.to_string(), &back),
+            ),
+        }
+    }
+
+    /// What the page of a cluster that people can use shows of its past.
+    fn quiet(&self, watched: &Watched, settled: &Settled) -> Result<Quiet, JournalError> {
+        let (reader, now_ms) = (Reader::open(&self.journal)?, self.age().as_of_ms);
+        let last_outage = self.last_outages.of(&reader, (watched, settled), now_ms)?;
+        Ok(Quiet { days: archive::days(&reader, &watched.name, now_ms)?, last_outage })
     }
 
     fn tabs(&self) -> Vec<Tab> {
@@ -175,7 +242,7 @@ impl Site {
     /// A refusal in one line of plain text, for requests that do not come from our pages.
     fn refused(&self, status: StatusCode, why: &str) -> Answer {
         let model = if self.hub.settled().model { "MODEL: " } else { "" };
-        text(status, "text/plain; charset=utf-8", format!("{model}{why}\n"))
+        text(status, TEXT, format!("{model}{why}\n"))
     }
 
     fn missing(&self) -> Answer {
@@ -219,7 +286,7 @@ impl Site {
     pub(super) async fn parts(self: Arc<Self>, view: View) -> Option<Parts> {
         let site = Arc::clone(&self);
         let parts = move || match view.cluster.is_empty() {
-            true => Some(page::all(&site.tabs(), site.age())),
+            true => Some(page::all(&site.tabs(), &site.days(), site.age())),
             false => site.scene(&view, |scene| page::parts(&Scene { live: true, ..scene })),
         };
         self.workers.run(parts).await.flatten()
@@ -235,9 +302,14 @@ impl Site {
             Ok((strips, records)) => (Ok(strips.as_slice()), records.as_slice()),
             Err(why) => (Err(why.as_str()), &[][..]),
         };
+        let state = self.hub.state(watched);
+        // If the journal cannot be read, the strips say why.
+        let calm = matches!(state.headline.state, Level::Well | Level::Risk);
+        let quiet = calm.then(|| self.quiet(watched, &settled).ok()).flatten();
         Some(show(Scene {
             watched,
-            state: &self.hub.state(watched),
+            state: &state,
+            quiet: quiet.as_ref(),
             mode: settled.mode,
             age: self.age(),
             window: view.window,
@@ -303,6 +375,10 @@ impl Site {
         }
         let ask = match act::meant(what, name, &form) {
             Ok(ask) => ask,
+            Err(why) if what == "recover" => {
+                let review = format!("{back}/recover{}", Wish::of(&form).query());
+                return html(StatusCode::UNPROCESSABLE_ENTITY, self.message("Nothing was done", &why, &review));
+            }
             Err(why) => return refused(StatusCode::UNPROCESSABLE_ENTITY, why),
         };
         let number = form.get("number");

@@ -1,7 +1,40 @@
 // Keeps an open page true: puts the sections that the daemon sends in the place of the old ones, counts times on, and says
 // "stale" on the page and on its tab as soon as the daemon's beats stay away. It draws nothing: the server's pages are whole
-// without it.
+// without it. It also makes the buttons work that copy a command or the address.
 "use strict";
+(() => {
+  const SAID_FOR_MS = 2000;
+  let saying = 0;
+
+  // Browsers offer their clipboard only on the loopback and over HTTPS. Elsewhere the older way still works.
+  async function copy(text) {
+    try {
+      await navigator.clipboard.writeText(text);
+      return true;
+    } catch {
+      const take = (event) => {
+        event.clipboardData.setData("text/plain", text);
+        event.preventDefault();
+      };
+      document.addEventListener("copy", take);
+      const done = document.execCommand("copy");
+      document.removeEventListener("copy", take);
+      return done;
+    }
+  }
+
+  document.addEventListener("click", async (event) => {
+    const button = event.target.closest(".copy, [data-copy-address]");
+    if (!button) return;
+    const done = await copy(button.matches(".copy") ? button.previousElementSibling.textContent : location.href);
+    const said = document.getElementById("copied");
+    said.textContent = done ? "Copied" : "The browser refuses to copy. Select the text.";
+    clearTimeout(saying);
+    saying = setTimeout(() => (said.textContent = ""), SAID_FOR_MS);
+  });
+  document.documentElement.classList.add("js");
+})();
+
 (() => {
   const STALE_AFTER_MS = 3000;
   const LOOK_EVERY_MS = 1000;
@@ -34,7 +67,9 @@
     const two = (n) => String(n).padStart(2, "0");
     if (s < 60) return s + "s";
     if (s < 3600) return Math.floor(s / 60) + "m" + (s % 60 ? two(s % 60) + "s" : "");
-    return Math.floor(s / 3600) + "h" + two(Math.floor((s % 3600) / 60)) + "m";
+    const [hours, minutes] = [Math.floor(s / 3600), Math.floor((s % 3600) / 60)];
+    if (hours < 48) return hours + "h" + (minutes ? two(minutes) + "m" : "");
+    return Math.floor(hours / 24) + "d" + (hours % 24 ? two(hours % 24) + "h" : "");
   }
 
   function setText(element, text) {
@@ -55,13 +90,15 @@
     title = face.dataset.title;
     sign = face.dataset.icon;
     document.body.className = face.className;
+    tick();
   }
 
   // What a person has opened, focused or scrolled stays so; what a screen reader was told is not told again.
   function swap(known, next) {
-    for (const open of known.querySelectorAll("details[open][id]")) {
-      const same = next.querySelector("#" + CSS.escape(open.id));
-      if (same) same.open = true;
+    fold(next);
+    for (const details of known.querySelectorAll("details[id]")) {
+      const same = next.querySelector("#" + CSS.escape(details.id));
+      if (same) same.open = details.open;
     }
     const verdict = known.querySelector("[aria-live]");
     const said = next.querySelector("[aria-live]");
@@ -72,11 +109,21 @@
     const active = document.activeElement;
     const path = known.contains(active) && active !== known ? where(known, active) : null;
     const adopted = document.adoptNode(next);
+    const scrolled = [...known.querySelectorAll("[tabindex]")].map((one) => one.scrollLeft);
+    const sideways = known.scrollLeft;
     known.replaceWith(adopted);
+    adopted.scrollLeft = sideways;
+    adopted.querySelectorAll("[tabindex]").forEach((one, at) => (one.scrollLeft = scrolled[at] || 0));
     if (path) {
       const again = path.reduce((at, index) => at && at.children[index], adopted);
       if (again && again.focus) again.focus({ preventScroll: true });
     }
+  }
+
+  // The tree of causes fills several screens of a phone.
+  function fold(root) {
+    const tree = root.querySelector("#why-fold");
+    if (tree && matchMedia("(max-width: 40rem)").matches) tree.open = false;
   }
 
   function where(root, element) {
@@ -121,15 +168,15 @@
     // The text changes once, so that a screen reader says it once; the age stands beside it.
     setText(stale, old ? "✗ Stale since " + utc(asOf) + ": the daemon does not answer. What is shown is that old." : "");
     setText(live, old ? "✗ stale for " + human(age) + ", as of" : "● live");
-    const shown = old ? "stale: " + title.replace(/^\S+ /, "") : title;
+    const shown = old ? "stale: " + title.replace(/^\S+ [^·]*· (?=.* · )/, "") : title;
     if (document.title !== shown) document.title = shown;
     const signed = old ? document.body.dataset.stale : sign;
     if (icon.getAttribute("href") !== signed) icon.setAttribute("href", signed);
     setText(document.querySelector("#age time"), utc(asOf));
     setText(document.getElementById("local"), " / " + local(asOf));
-    if (old) return;
+    // On a stale page the times stand still.
     for (const counted of document.querySelectorAll("[data-since]")) {
-      setText(counted, human(now + offset - Number(counted.dataset.since)));
+      setText(counted, human((old ? asOf : now + offset) - Number(counted.dataset.since)));
     }
   }
 
@@ -143,6 +190,7 @@
     const listens = source && source.readyState !== EventSource.CLOSED;
     if (!listens && (!document.hidden || Date.now() - beatAt > HIDDEN_LOOK_EVERY_MS)) listen();
   }, LOOK_EVERY_MS);
+  fold(main);
   listen();
   tick();
 })();

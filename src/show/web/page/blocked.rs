@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 
-use super::{Scene, absent};
+use super::{Scene, absent, live_fold};
 use crate::report::blocked;
 
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
@@ -13,20 +13,17 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
     if blocked.is_empty() {
         return absent("blocked");
     }
-    html! {
-        section #blocked.card.closed data-live="" aria-label="Blocked playbooks" {
-            details #holds {
-                summary { (blocked.len()) (if blocked.len() == 1 { " playbook is" } else { " playbooks are" }) " blocked" }
-                ul.blocked {
-                    @for one in &blocked {
-                        li {
-                            p { code { (one.playbook) } " " b { (one.nodes.join(" ")) } }
-                            ul { @for why in &one.why { li { (why) } } }
-                        }
-                    }
+    let inside = html! {
+        ul.blocked {
+            @for one in &blocked {
+                li {
+                    p { code { (one.playbook) } " " b { (one.nodes.join(" ")) } }
+                    ul { @for why in &one.why { li { (why) } } }
                 }
-                p.quiet { "Every check: " code { "defib explain --playbook NAME" } }
             }
         }
-    }
+        p.quiet { "Every check: " code { "defib explain --playbook NAME" } }
+    };
+    let are = if blocked.len() == 1 { "playbook is" } else { "playbooks are" };
+    live_fold("blocked", &html! { (blocked.len()) " " (are) " blocked" }, &inside)
 }

@@ -1,11 +1,11 @@
-//! The measured figures of every node: rows beneath the layers. An unknown figure is `?`, never zero.
+//! The measured figures of every node: a folded table. An unknown figure is `?`, never zero.
 
 use std::time::Duration;
 
 use defib_engine::time::Human;
 use maud::{Markup, html};
 
-use super::Scene;
+use super::{Scene, absent, live_fold};
 use crate::api::Figures;
 
 /// A figure as text; none if it is unknown.
@@ -22,23 +22,35 @@ const ROWS: [(&str, Figure); 6] = [
 ];
 
 /// A row for every figure that is known for any node.
-pub(super) fn rows(scene: &Scene<'_>) -> Markup {
+pub(super) fn section(scene: &Scene<'_>) -> Markup {
     let of = |node: &String, figure: Figure| scene.state.figures.get(node).and_then(figure);
     let nodes = &scene.watched.nodes;
     let known = ROWS.into_iter().filter(|(_, figure)| nodes.iter().any(|node| of(node, *figure).is_some()));
-    html! {
-        @for (name, figure) in known {
-            tr.figure {
-                th scope="row" { (name) }
-                @for node in nodes {
-                    @match of(node, figure) {
-                        Some(text) => td { (text) },
-                        None => td title="not known" { "?" },
+    let known: Vec<(&str, Figure)> = known.collect();
+    if known.is_empty() {
+        return absent("figures");
+    }
+    let inside = html! {
+        div.scroll tabindex="0" role="group" aria-label="Figures by node" {
+            table.grid {
+                thead { tr { th scope="col" { "figure" } @for node in nodes { th scope="col" { (node) } } } }
+                tbody {
+                    @for (name, figure) in &known {
+                        tr.figure {
+                            th scope="row" { (name) }
+                            @for node in nodes {
+                                @match of(node, *figure) {
+                                    Some(text) => td { (text) },
+                                    None => td title="not known" { "?" },
+                                }
+                            }
+                        }
                     }
                 }
             }
         }
-    }
+    };
+    live_fold("figures", &html! { "Figures " span.quiet { "of every node" } }, &inside)
 }
 
 fn percent(value: f64) -> String {

@@ -2,16 +2,27 @@
 //! and always matches the running program.
 
 use defib_engine::diagnosis::{self, Place, Rule};
+use defib_engine::finding::Layer;
 use maud::{Markup, html};
 
 use super::{Age, Tab, frame, words};
-use crate::api::Level;
+use crate::api::{Level, grouped};
 
 /// The page: each finding at `#NAME`.
 pub(in super::super) fn page(tabs: &[Tab], age: Age) -> String {
+    let mut rules: Vec<&Rule> = diagnosis::ALL.to_vec();
+    rules.sort_by_key(|rule| rule.layer());
+    let layers: Vec<(Layer, Vec<&Rule>)> = grouped(rules.iter().map(|rule| (rule.layer(), *rule)));
     let main = html! {
-        h1 { "What each finding means, and what you can do" }
-        @for rule in diagnosis::ALL { (finding(rule)) }
+        h1.title { "What each finding means, and what you can do" }
+        nav.contents aria-label="Findings by layer" {
+            @for (layer, rules) in &layers {
+                @if let Some(first) = rules.first() {
+                    a.button href={ "#" (first.name) } { (layer.name()) " " span.quiet { (rules.len()) } }
+                }
+            }
+        }
+        @for rule in &rules { (finding(rule)) }
     };
     frame::page("findings", tabs, None, age, None, &main)
 }
@@ -23,7 +34,7 @@ fn finding(rule: &Rule) -> Markup {
     let causes = diagnosis::map::causes(rule).filter(|(cause, _)| needed(cause.part));
     let causes: Vec<_> = causes.map(|(cause, _)| cause.name).collect();
     html! {
-        section.card.finding.you id=(rule.name) {
+        section.card.finding id=(rule.name) {
             h2 {
                 @if let Some(level) = Level::of_rule(rule.name) { (words::sign(level)) " " }
                 (words::capital(&about(rule.title))) " " code.quiet { (rule.name) }

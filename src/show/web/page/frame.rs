@@ -6,9 +6,8 @@ use defib_engine::settings::Mode;
 use maud::{DOCTYPE, Markup, html};
 
 use super::super::assets;
-use super::super::guard::in_address;
 use super::super::history::Window;
-use super::{Age, Parts, Tab, words};
+use super::{Age, Parts, Tab, address, words};
 use crate::api::{Level, MODEL, Watched};
 
 /// If the loop has not run for this long, the page and its script call the page stale.
@@ -35,7 +34,11 @@ impl Face {
         let level = level.max_by_key(|level| level.urgency());
         let level = level.unwrap_or(Level::Unknown);
         let model = if age.model { "MODEL " } else { "" };
-        Face { level, title: format!("{} {model}{title} · defib", level.sign()), icon: assets::sign(level) }
+        Face {
+            level,
+            title: format!("{} {} · {model}{title} · defib", level.sign(), level.title()),
+            icon: assets::sign(level),
+        }
     }
 }
 
@@ -59,8 +62,8 @@ pub(super) fn page(
         a.skip href="#main" { "Skip to what is wrong" }
         header {
             div.bar {
-                a.brand href="/" { "defib" }
-                (clusters(tabs, here))
+                (brand())
+                @if !here.is_empty() { (clusters(tabs, here)) }
                 @if let Some((watched, may)) = watched { (mode(watched, may)) }
                 (as_of(age))
             }
@@ -78,6 +81,7 @@ pub(super) fn page(
             a href="/findings" { "all findings" }
             a href="/metrics" { "metrics" }
             span.noscript { "Without a script this page does not update: reload it." }
+            p #copied role="status" {}
         }
     };
     document(&face, &body)
@@ -88,7 +92,7 @@ pub(super) fn parts(title: &str, here: &str, tabs: &[Tab], age: Age, sections: V
     let Face { level, title, icon } = Face::of(title, here, tabs, age);
     let script = assets::address("page.js");
     let face = html! { main class=(level) data-title=(title) data-icon=(icon) data-script=(script) {} };
-    let tabs = (tabs.len() > 1).then(|| ("tabs", clusters(tabs, here)));
+    let tabs = (tabs.len() > 1 && !here.is_empty()).then(|| ("tabs", clusters(tabs, here)));
     let sections = tabs.into_iter().chain(sections);
     Parts { face: finished(face), sections: sections.map(|(id, section)| (id, finished(section))).collect() }
 }
@@ -97,11 +101,11 @@ pub(super) fn parts(title: &str, here: &str, tabs: &[Tab], age: Age, sections: V
 pub(in super::super) fn plain(title: &str, text: &str, back: &str, model: bool) -> String {
     let body = html! {
         header {
-            div.bar { a.brand href="/" { "defib" } }
+            div.bar { (brand()) }
             (banner(model))
         }
         main #main {
-            section.card {
+            section.card.narrow {
                 h1 { (title) }
                 p { (text) }
                 p { a href=(back) { "Back" } }
@@ -110,6 +114,18 @@ pub(in super::super) fn plain(title: &str, text: &str, back: &str, model: bool) 
     };
     let level = Level::Unknown;
     document(&Face { level, title: format!("{title} · defib"), icon: assets::sign(level) }, &body)
+}
+
+fn brand() -> Markup {
+    html! {
+        a.brand href="/" {
+            svg viewBox="0 0 24 24" width="22" height="22" aria-hidden="true" {
+                rect width="24" height="24" rx="6" {}
+                path d="M4 13h4l2.5-6 3 10 2-4H20" {}
+            }
+            "defib"
+        }
+    }
 }
 
 /// The notice on every page of a model.
@@ -143,7 +159,7 @@ fn finished(markup: Markup) -> String {
 
 fn clusters(tabs: &[Tab], here: &str) -> Markup {
     if tabs.len() < 2 {
-        return html! { span.where { (here) } };
+        return html! { a.where href=(address::cluster(here)) { (here) } };
     }
     html! {
         nav #tabs aria-label="Clusters" data-live="" {
@@ -151,7 +167,7 @@ fn clusters(tabs: &[Tab], here: &str) -> Markup {
                 @for tab in tabs {
                     @let current = if tab.name == here { "page" } else { "false" };
                     li {
-                        a href={ "/clusters/" (in_address(&tab.name)) } aria-current=(current) {
+                        a href=(address::cluster(&tab.name)) aria-current=(current) {
                             (words::sign(tab.level)) " " (tab.name)
                         }
                     }

@@ -1,4 +1,5 @@
-//! Where something is wrong: layers from the ground up, nodes as columns, and the VIP beneath them.
+//! Where something is wrong: layers from the ground up, nodes as columns, and the VIP beneath them. Only the worst
+//! cell of each node is coloured, and what is wrong with the whole cluster.
 
 use defib_engine::finding::Layer;
 use maud::{Markup, html};
@@ -19,7 +20,6 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
                 tbody {
                     @for layer in scene.state.layers() { (row(scene, layer)) }
                     (vip(scene))
-                    (super::figures::rows(scene))
                 }
             }
         }
@@ -35,10 +35,15 @@ fn row(scene: &Scene<'_>, layer: Layer) -> Markup {
     html! {
         tr {
             th scope="row" rowspan=(1 + usize::from(whole.is_some())) { (layer.name()) }
-            @for node in nodes { (cell(&scene.state.cell(layer, node), 1)) }
+            @for node in nodes { (cell(&scene.state.cell(layer, node), 1, worst(scene, node) == Some(layer))) }
         }
-        @if let Some(whole) = whole { tr.whole { (cell(&whole, nodes.len())) } }
+        @if let Some(whole) = whole { tr.whole { (cell(&whole, nodes.len(), true)) } }
     }
+}
+
+/// The layer in which the node is worst off; among equals the deepest.
+fn worst(scene: &Scene<'_>, node: &str) -> Option<Layer> {
+    scene.state.layers().into_iter().rev().max_by_key(|layer| scene.state.cell(*layer, node).level)
 }
 
 fn vip(scene: &Scene<'_>) -> Markup {
@@ -52,21 +57,21 @@ fn vip(scene: &Scene<'_>) -> Markup {
             @if let Some(holder) = holder {
                 @for node in nodes {
                     @if node == holder {
-                        (cell(&found, 1))
+                        (cell(&found, 1, true))
                     } @else {
                         td.elsewhere title={ (vip) " is not here" } { "–" }
                     }
                 }
             } @else {
-                (cell(&found, nodes.len()))
+                (cell(&found, nodes.len(), true))
             }
         }
     }
 }
 
-fn cell(cell: &Cell, columns: usize) -> Markup {
+fn cell(cell: &Cell, columns: usize, worst: bool) -> Markup {
     html! {
-        td class=(cell.level) colspan=(columns) title=(cell.text) {
+        td class=(cell.level) colspan=(columns) title=(cell.text) data-worst[worst] {
             span class={ "sign " (cell.level) } { (cell.sign()) } " " span { (cell.word) }
         }
     }

@@ -1,44 +1,51 @@
-//! The first lines of a page: the state of the cluster, the cause, since when, and the route that still works.
+//! The first lines of a page: the state of the cluster, for how long, who is affected, and whom to call.
 
-use defib_engine::route::WELL_FOR;
-use defib_engine::time::Human;
 use maud::{Markup, html};
 
-use super::{Scene, words};
-use crate::api::{Headline, Route};
+use super::{Scene, address, words};
+use crate::api::{Headline, Level, State};
 
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    let Headline { state, sentence, since_ms, cause, also, .. } = &scene.state.headline;
+    let Headline { state, sentence, affected, since_ms, .. } = &scene.state.headline;
     html! {
         section #headline class={ "headline " (state) } data-live="" aria-label="State" {
             h1 #verdict aria-live="polite" {
-                (words::sign(*state)) " "
-                span.word { (state.title()) } " " span.sentence { (sentence) }
+                span.state { (words::sign(*state)) " " span.word { (state.title()) } }
+                " " span.sentence { (sentence) }
             }
-            @if let Some(cause) = cause { p.cause { b.label { "Cause " } (words::typed(cause)) "." } }
-            @for also in also { p.cause { b.label { "Also " } (words::typed(also)) "." } }
-            @if let Some(since) = since_ms {
-                p.since { "For " (words::ago(*since, scene)) ", since " (words::time(*since)) "." }
+            @if let Some(since) = since_ms.filter(|_| *state != Level::Well) {
+                p.since {
+                    span.spoken { "For " } (words::ago(since, scene.age, scene.live)) span.spoken { ", " }
+                    span.from { "since " (words::time(since)) }
+                }
             }
-            @if let Some(seen) = &scene.state.seen {
-                p.since { b.label { "Seen " } "by " (seen.by) " at " (words::time(seen.at_ms)) "." }
-            }
-            @if scene.state.route.direct { (route(&scene.state.route)) }
+            @if let Some(affected) = affected { p.affected { (words::typed(affected)) } }
+            (about(scene.state))
         }
     }
 }
 
-/// The route for people and programs while the VIP is dead.
-fn route(route: &Route) -> Markup {
+/// Whom to call, and where to read on.
+fn about(state: &State) -> Markup {
+    let Headline { owner, runbook, .. } = &state.headline;
+    let worst = state.incidents.iter().find(|chain| Some(&chain.root) == state.root.as_ref());
+    let all = [
+        owner.as_ref().map(|owner| html! { "Owner: " b { (owner) } }),
+        runbook.as_deref().map(instructions),
+        worst.map(|chain| {
+            html! { a href=(address::incident(&state.cluster, &chain.incident)) { "Report of " (chain.incident) } }
+        }),
+    ];
     html! {
-        p.route {
-            b.label { "Route " }
-            @match route.ready.first() {
-                Some(first) => { "directly to " b { (first) } }
-                None => "past the VIP, but no API server is ready",
-            }
-            @if let Some(since) = route.direct_since_ms { ", since " (words::time(since)) }
-            ", until the VIP has been well for " (Human(WELL_FOR)) "."
-        }
+        @if all.iter().any(Option::is_some) { ul.about { @for one in all.iter().flatten() { li { (one) } } } }
+    }
+}
+
+/// A link only to the web: another scheme could run a script or a program.
+fn instructions(runbook: &str) -> Markup {
+    let scheme = runbook.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+    match scheme.as_deref() {
+        Some("http" | "https") => html! { a href=(runbook) rel="noreferrer" { "Runbook" } },
+        _ => html! { "Runbook: " b { (runbook) } },
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use defib_engine::time::Human;
 use maud::{Markup, html};
 
-use super::{Scene, absent, live};
+use super::{Scene, absent, live_fold};
 use crate::api::Limit;
 
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
@@ -14,12 +14,17 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
     if used.is_empty() {
         return absent("limits");
     }
-    let inside = html! { ul.gauges { @for one in used { (gauge(one)) } } };
-    live("limits", "Limits in use", &inside)
+    let full = used.iter().filter(|one| is_full(one)).count();
+    let summary = html! { "Limits in use " span.quiet { (full) " of " (used.len()) " full" } };
+    live_fold("limits", &summary, &html! { ul.gauges { @for one in &used { (gauge(one)) } } })
+}
+
+fn is_full(one: &Limit) -> bool {
+    one.exhausted || one.used >= one.of
 }
 
 fn gauge(one: &Limit) -> Markup {
-    let full = one.exhausted || one.used >= one.of;
+    let full = is_full(one);
     // If no run is allowed, the gauge is full, not empty.
     let (max, value) = if one.of == 0 { (1, 1) } else { (one.of, one.used.min(one.of)) };
     let room = one.room_in_ms.map(|ms| format!("! full, room in {}", Human(Duration::from_millis(ms))));

@@ -1,21 +1,28 @@
 //! The pages: what an operator looks at during an outage. Each page works without a script, and shows its own age.
 //!
-//! The sections are in the order in which people ask: the state (headline), *where* (grid, strips), what defib does and
-//! what a person can do (now), *why* (why), and the details (blocked, limits, timeline). A script only replaces whole
-//! sections with the same sections of a newer page. The words are those of `defib status` and `defib explain`. No state
-//! is shown by colour alone. Left out: where the page is read from, and who may read it.
+//! The sections are in the order in which people ask: the state (headline), the cause and what to do (now), *where*
+//! (grid, strips), *why* (why), and the folded details. A cluster that people can use also shows its last days and what
+//! is ahead (days, outlook). A script only replaces whole sections with the same sections of a newer page. The words
+//! are those of `defib status` and `defib explain`. No state is shown by colour alone. Left out: where the page is read
+//! from, and who may read it.
 
+mod address;
 mod blocked;
+mod days;
+mod deeds;
 mod figures;
 mod findings;
 mod forms;
 mod frame;
 mod grid;
 mod headline;
+mod incident;
 mod limits;
 pub(super) mod logs;
 mod now;
+mod outlook;
 mod overview;
+mod recovery;
 mod restoration;
 mod strips;
 #[cfg(test)]
@@ -29,15 +36,18 @@ use std::time::Duration;
 use defib_engine::settings::Mode;
 use defib_engine::status::Status;
 use defib_engine::time::Tick;
-use defib_journal::RecordRow;
+use defib_journal::{Day, RecordRow};
 use maud::{Markup, html};
 
+use super::archive::Report;
 use super::history::Window;
 use crate::api::{Headline, Level, State, Watched, headline};
 pub(super) use findings::page as findings;
-pub(super) use forms::{Stamp, review};
+pub(super) use forms::Stamp;
 pub(super) use frame::plain as message;
-pub(super) use overview::{page as overview, parts as all};
+pub(super) use incident::page as incident;
+pub(super) use overview::{Days, page as overview, parts as all};
+pub(super) use recovery::page as review;
 
 /// One cluster in a list of them.
 #[derive(Clone, Debug)]
@@ -46,6 +56,17 @@ pub(super) struct Tab {
     pub(super) level: Level,
     /// What is wrong, in a sentence.
     pub(super) sentence: String,
+    pub(super) cause: Option<String>,
+    /// Since when it is in this state, Unix milliseconds.
+    pub(super) since_ms: Option<i64>,
+}
+
+/// The longer past of a cluster, for a quiet day.
+#[derive(Debug)]
+pub(super) struct Quiet {
+    /// The last days that defib watched, the oldest first.
+    pub(super) days: Vec<Day>,
+    pub(super) last_outage: Report,
 }
 
 /// When a page was made, and how old its data is.
@@ -67,6 +88,8 @@ pub(super) struct Scene<'a> {
     pub(super) watched: &'a Watched,
     /// The state that every screen of defib shows.
     pub(super) state: &'a State,
+    /// None while the cluster is in trouble, or the journal cannot be read.
+    pub(super) quiet: Option<&'a Quiet>,
     /// The mode of the whole program.
     pub(super) mode: Mode,
     pub(super) age: Age,
@@ -102,6 +125,7 @@ pub fn of_state(watched: &Watched, state: &State) -> String {
     cluster(&Scene {
         watched,
         state,
+        quiet: None,
         mode: Mode::Observe,
         age: Age { as_of_ms: state.as_of_ms, late: Duration::ZERO, tick: Tick(0), model: false },
         window: Window::default(),
@@ -120,12 +144,20 @@ pub(super) fn cluster(scene: &Scene<'_>) -> String {
     // The box of a run ends with the run: here when the page is loaded, and by the script while it is open.
     let run = scene.said.and_then(|said| said.strip_suffix(super::act::UNDER_WAY));
     let over = run.is_some() && run != now::run(scene);
+    let sections = sections(scene);
+    let place = |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
     let main = html! {
         @if let Some(said) = scene.said.filter(|_| !over) { p.said role="status" data-said-of=[run] { (said) } }
-        @for (id, section) in sections(scene) {
-            (section)
-            @if id == now::ID { (forms::section(scene)) }
+        (place(&["headline", "pauses"]))
+        div.split {
+            div.lead {
+                div.card.to-do { (place(&["cause", now::ID])) }
+                div.card.quiet-day { (place(&["days", "outlook"])) }
+            }
+            div.side { (place(&["grid", "strips"])) }
         }
+        div.folds { (place(&["restoration", "why", "figures", "blocked", "limits", "advice", "timeline"])) }
+        (forms::section(scene))
     };
     let mode = if scene.state.only_observed.is_some() { Mode::Observe } else { scene.mode };
     let open = frame::Open { cluster: &scene.watched.name, window: scene.window };
@@ -143,21 +175,26 @@ fn sections(scene: &Scene<'_>) -> Vec<(&'static str, Markup)> {
     vec![
         ("headline", headline::section(scene)),
         ("pauses", forms::pauses(scene)),
+        ("cause", now::cause(scene)),
+        (now::ID, now::section(scene)),
+        ("days", days::section(scene)),
+        ("outlook", outlook::section(scene)),
         ("grid", grid::section(scene)),
         ("strips", strips::section(scene)),
-        (now::ID, now::section(scene)),
-        ("why", why::section(scene)),
         ("restoration", restoration::section(scene)),
+        ("why", why::section(scene)),
+        ("figures", figures::section(scene)),
         ("blocked", blocked::section(scene)),
         ("limits", limits::section(scene)),
+        ("advice", why::advice(scene)),
         ("timeline", timeline::section(scene)),
     ]
 }
 
 /// The state of a whole cluster with a sentence, for a list of clusters.
 pub(super) fn tab(watched: &Watched, mode: Mode, status: Option<&Status>) -> Tab {
-    let Headline { state: level, sentence, .. } = headline(watched.about(mode), status);
-    Tab { name: watched.name.clone(), level, sentence }
+    let Headline { state: level, sentence, cause, since_ms, .. } = headline(watched.about(mode), status);
+    Tab { name: watched.name.clone(), level, sentence, cause, since_ms }
 }
 
 /// A section that a script replaces as a whole.
@@ -168,6 +205,15 @@ fn live(id: &str, heading: &str, inside: &Markup) -> Markup {
             (inside)
         }
     }
+}
+
+/// The same, folded until somebody opens it.
+fn live_fold(id: &str, summary: &Markup, inside: &Markup) -> Markup {
+    html! { section id=(id) data-live="" { (fold(&format!("{id}-fold"), summary, inside)) } }
+}
+
+fn fold(id: &str, summary: &Markup, inside: &Markup) -> Markup {
+    html! { details id=(id) { summary { (summary) } div.inside { (inside) } } }
 }
 
 /// The place of an empty section. A script fills it later.

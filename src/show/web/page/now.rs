@@ -1,10 +1,13 @@
-//! What defib does, or which playbook is the nearest to running and what blocks it. Also what a person can do, with the
-//! commands.
+//! The cause, and right below it what a person can do, with the commands. Then what defib does, or which playbook is
+//! the nearest to running and what blocks it.
 
+use defib_engine::route::WELL_FOR;
+use defib_engine::time::Human;
 use maud::{Markup, html};
 
-use super::{Scene, absent, words};
-use crate::api::Level;
+use super::{Scene, absent, address, words};
+use crate::api::{Headline, Level, Route, State};
+use crate::report::titled;
 
 pub(super) const ID: &str = "now";
 
@@ -13,26 +16,81 @@ pub(super) fn run<'a>(scene: &Scene<'a>) -> Option<&'a str> {
     scene.state.run.as_ref().map(|run| run.run.as_str())
 }
 
+/// A section of its own: its figures change every second, while somebody may select a command in the steps.
+pub(super) fn cause(scene: &Scene<'_>) -> Markup {
+    let Headline { cause, sure, also, changed, .. } = &scene.state.headline;
+    if cause.is_none() && also.is_empty() && changed.is_none() {
+        return absent("cause");
+    }
+    html! {
+        section #cause data-live="" aria-label="Cause" {
+            @if let Some(cause) = cause {
+                @let (title, evidence) = titled_cause(scene.state, cause);
+                h2 { "Cause " @if let Some(sure) = sure { span.tag title="How sure defib is" { (sure) } " " } }
+                p.cause {
+                    (words::typed(&words::capital(title)))
+                    @if !evidence.is_empty() { span.spoken { ": " } span.evidence { (words::typed(evidence)) } }
+                }
+            }
+            @for also in also { p.beside { b.label { "Also " } (words::typed(also)) "." } }
+            @if let Some(changed) = changed { p.beside { b.label { "Changed " } (words::typed(changed)) } }
+        }
+    }
+}
+
+/// The root's title and its evidence, if the cause consists of these. Else the whole cause is the title.
+fn titled_cause<'a>(state: &State, cause: &'a str) -> (&'a str, &'a str) {
+    let Some(root) = &state.root else { return (cause, "") };
+    let alike = state.findings.iter().filter(|one| one.key.finding == root.finding && one.explained_by.is_empty());
+    let nodes: Vec<&str> = alike.map(|one| one.key.scope.as_str()).filter(|scope| *scope != "cluster").collect();
+    let title = titled(&root.finding, &nodes);
+    let evidence = cause.strip_prefix(title.as_str()).and_then(|rest| rest.strip_prefix(':'));
+    cause.get(..title.len()).zip(evidence.map(str::trim_start)).unwrap_or((cause, ""))
+}
+
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
     let (state, headline) = (scene.state, &scene.state.headline);
     let journal = state.is_judged() && !state.journal_answers && state.without_journal.is_none();
     let only: Vec<&String> = state.without_journal.iter().chain(&state.only_observed).collect();
-    if headline.state == Level::Well && state.run.is_none() && !journal && only.is_empty() {
+    if headline.state == Level::Well && state.run.is_none() && !journal && only.is_empty() && !state.route.direct {
         return absent(ID);
     }
+    let recommends = state.run.is_none() && state.decisions.iter().any(|plan| plan.would && !plan.aside);
     html! {
         section id=(ID) data-live="" data-run=[run(scene)] aria-label="What is done" {
-            div.card.defib {
-                h2 { "What defib does" }
-                p.doing { (words::typed(&headline.doing)) }
-                @for why in only { p.warning { "! It only observes: " (why) } }
-                @if journal { p.warning { "! The journal does not answer: nothing is done until it does." } }
-            }
             @if !headline.next.is_empty() {
-                div.card.you {
+                div.you {
                     h2 { "What you can do" }
-                    ol { @for step in &headline.next { li { (words::typed(step)) } } }
+                    ol.steps { @for step in &headline.next { li { (words::step(step)) } } }
                 }
+            }
+            @if state.route.direct { (route(&state.route)) }
+            div.defib {
+                div {
+                    h2 { "What defib does" }
+                    p.doing { (words::typed(&headline.doing)) }
+                    @for why in only { p.warning { "! It only observes: " (why) } }
+                    @if journal { p.warning { "! The journal does not answer: nothing is done until it does." } }
+                }
+                @if recommends { a.button.primary href=(address::recovery(&state.cluster)) { "Review recovery…" } }
+            }
+        }
+    }
+}
+
+/// The route for people and programs while the VIP is dead.
+fn route(route: &Route) -> Markup {
+    html! {
+        p.route {
+            b.label { "Route " }
+            @match route.ready.first() {
+                Some(first) => { "directly to " b { (first) } }
+                None => "past the VIP, but no API server is ready",
+            }
+            @if let Some(since) = route.direct_since_ms { ", since " (words::time(since)) }
+            ", until the VIP has been well for " (Human(WELL_FOR)) "."
+            @if let Some(command) = route.way().as_deref().and_then(|way| way.split('`').nth(1)) {
+                (words::command(command, true))
             }
         }
     }

@@ -3,16 +3,10 @@
 use defib_base::wall;
 use maud::{Markup, html};
 
-use super::{Scene, absent};
+use super::{Scene, absent, live_fold};
 
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
     let Some(plan) = &scene.state.restoration else { return absent("restoration") };
-    html! {
-        section #restoration.card.closed data-live="" aria-label="Restoring etcd" {
-            details #restore {
-                summary { "If quorum cannot come back: restore etcd" }
-                pre tabindex="0" { (plan.lines(wall::date_time).join("\n")) }
-            }
-        }
-    }
+    let inside = html! { pre tabindex="0" { (plan.lines(wall::date_time).join("\n")) } };
+    live_fold("restoration", &html! { "If quorum cannot come back: restore etcd" }, &inside)
 }

@@ -1,5 +1,5 @@
 //! Each layer over time. Shape shows the state as well as colour: healthy is a thin line, wrong is a tall bar, unknown
-//! is a hollow bar, and times without observations show only a dotted background.
+//! is a hollow bar, and times without observations are a hairline.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +10,8 @@ use defib_engine::time::Human;
 use defib_journal::RecordRow;
 use maud::{Markup, html};
 
-use super::super::guard::in_address;
 use super::super::history::{self, Stretch, Window};
-use super::{Scene, live, words};
+use super::{Scene, address, live, words};
 use crate::api::Level;
 
 /// The strips of an open page change only this often, so that they need not be sent every second.
@@ -24,7 +23,7 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
     let inside = html! {
         nav.windows aria-label="How far back" {
             @for window in Window::ALL {
-                a href={ "/clusters/" (in_address(&scene.watched.name)) "?window=" (window.name()) }
+                a href={ (address::cluster(&scene.watched.name)) "?window=" (window.name()) }
                     aria-current=(window == scene.window) { (window.name()) }
             }
         }
@@ -61,16 +60,16 @@ fn draw(layer: Layer, stretches: &[Stretch], from_ms: i64, now_ms: i64) -> Marku
         svg role="img" aria-label=(spoken(layer, stretches)) height="22" width="100%" {
             @for stretch in stretches {
                 @let (name, y, height) = match stretch.level {
-                    None => ("gap", 20, 1),
-                    Some(Level::Well) => ("well", 14, 7),
-                    Some(Level::Unknown) => ("unknown", 9, 12),
-                    Some(Level::Risk) => ("risk", 6, 15),
-                    Some(Level::Degraded) => ("degraded", 3, 18),
+                    None => ("gap", 11, 1),
+                    Some(Level::Well) => ("well", 9, 5),
+                    Some(Level::Unknown) => ("unknown", 5, 12),
+                    Some(Level::Risk) => ("risk", 6, 11),
+                    Some(Level::Degraded) => ("degraded", 4, 15),
                     Some(Level::Outage) => ("outage", 1, 20),
                 };
                 @let x = percent(stretch.from_ms - from_ms, now_ms - from_ms);
                 @let width = percent(stretch.until_ms - stretch.from_ms, now_ms - from_ms);
-                rect class=(name) x=(x) width=(width) y=(y) height=(height) { title { (tooltip(stretch)) } }
+                rect class=(name) x=(x) width=(width) y=(y) height=(height) rx="2" { title { (tooltip(stretch)) } }
             }
         }
     }
@@ -124,10 +123,10 @@ fn percent(part_ms: i64, whole_ms: i64) -> String {
 fn legend() -> Markup {
     let signs = [
         ("well", "well"),
-        ("risk", "! risk"),
-        ("degraded", "▼ degraded"),
-        ("outage", "✗ outage"),
-        ("unknown", "? unknown"),
+        ("risk", "risk"),
+        ("degraded", "degraded"),
+        ("outage", "outage"),
+        ("unknown", "unknown"),
         ("gap", "not observed"),
     ];
     html! {

@@ -1,5 +1,7 @@
 //! The pages of a healthy, a degraded and an unjudged cluster, and of a cluster whose names all contain HTML.
 
+mod first;
+
 use defib_engine::finding::{Class, FindingKey, Layer, Subject};
 use defib_engine::hold::{Hold, Judgement, Lift};
 use defib_engine::incident::Incident;
@@ -166,6 +168,7 @@ fn scene<T>(
     show(Scene {
         watched,
         state: &state(frame, status),
+        quiet: None,
         mode: Mode::Observe,
         age,
         window: Window::default(),
@@ -228,7 +231,7 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
         "✗ Outage The API cannot be reached at 192.0.2.100:6443: etcd has no quorum.",
         "Cause ",
         ": no answer on any path for 2m40s",
-        "For 2m30s, since 03:11:37Z.",
+        "For 2m30s, since 03:11:37Z",
         "nothing, in mode observe. It would run restart-kubelet (unproven) on cp1.",
         "What you can do",
         "1 playbook is blocked",
@@ -357,7 +360,7 @@ fn no_name_and_no_evidence_is_ever_markup() {
     let whole = shown(&watched, Some(&status), &rows, Duration::ZERO);
     let live = scene((&watched, Some(&status)), &rows, Duration::ZERO, |scene| parts(&scene));
     let live = live.sections.into_iter().map(|(_, text)| text).chain([live.face]).collect();
-    for page in [whole, live, overview(&tabs, age), message(HOSTILE, HOSTILE, "/", false)] {
+    for page in [whole, live, overview(&tabs, &Days::new(), age), message(HOSTILE, HOSTILE, "/", false)] {
         assert!(!page.contains("<img") && !page.contains("<script>") && !page.contains("\"'>"), "{page}");
         assert!(page.contains("&lt;script&gt;alert(1)&lt;/script&gt;"));
     }
@@ -375,10 +378,10 @@ fn what_nobody_sees_is_shown_on_the_page() {
 fn every_page_of_a_model_says_so() {
     let tabs = [tab(&watched(), Mode::Observe, Some(&healthy()))];
     let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: true };
-    for page in [overview(&tabs, age), message("Not here", "There is no such page.", "/", true)] {
+    for page in [overview(&tabs, &Days::new(), age), message("Not here", "There is no such page.", "/", true)] {
         assert!(page.contains(crate::api::MODEL), "{page}");
     }
-    assert!(!overview(&tabs, Age { model: false, ..age }).contains("MODEL"));
+    assert!(!overview(&tabs, &Days::new(), Age { model: false, ..age }).contains("MODEL"));
 }
 
 #[test]
@@ -386,8 +389,8 @@ fn several_clusters_stand_worst_first() {
     let other = Watched { name: "home".to_owned(), ..watched() };
     let tabs = [tab(&other, Mode::Observe, Some(&healthy())), tab(&watched(), Mode::Observe, Some(&outage()))];
     let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: false };
-    let page = overview(&tabs, age);
-    assert!(read(&page).contains("2 clusters: 1 outage, 1 well"));
+    let page = overview(&tabs, &Days::new(), age);
+    assert!(read(&page).contains("2 clusters: 1 outage, 1 healthy"));
     let list = page.split("<ul class=\"overview\">").nth(1).unwrap();
     assert!(list.find("/clusters/prod").unwrap() < list.find("/clusters/home").unwrap());
 }
@@ -438,7 +441,7 @@ fn a_review_offers_only_what_no_guard_holds() {
         plan("cp5", Some(("when", later))),
     ];
     let preview = Preview { cluster: "prod".to_owned(), plans };
-    let settled = Settled { mode: Mode::Observe, watched: Vec::new(), without_journal: None, model: false };
+    let settled = Settled::default();
     let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: false };
     let page = |wish, stamp: Option<&Stamp>| {
         review((&watched(), &settled), (&[], age), Some(&outage()), (Ok(&preview), wish), stamp)
@@ -565,5 +568,5 @@ fn what_a_script_swaps_is_the_same_until_something_changes_and_carries_no_secret
     assert_eq!(first.sections, at(2).sections, "a script counts the times on");
     let all: String = first.sections.into_iter().map(|(_, text)| text).collect();
     assert!(all.contains("Resume prod") && !all.contains("secret") && !all.contains("<form"), "{all}");
-    assert!(first.face.starts_with("<main class=\"outage\" data-title=\"✗ prod · defib\""), "{}", first.face);
+    assert!(first.face.starts_with("<main class=\"outage\" data-title=\"✗ Outage · prod · defib\""), "{}", first.face);
 }

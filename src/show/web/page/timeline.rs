@@ -7,7 +7,7 @@ use defib_journal::body::Finding;
 use defib_journal::{Body, RecordRow};
 use maud::{Markup, html};
 
-use super::{Scene, live, words};
+use super::{Scene, live_fold, words};
 use crate::past::{News, Past};
 use crate::report::{line, titled};
 
@@ -47,7 +47,8 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
             p.quiet { "All of it: " code { "defib history" } }
         }
     };
-    live("timeline", "What happened", &inside)
+    let newest = story.last().map(|one| html! { " " span.quiet { "last at " (words::time(one.at_ms)) } });
+    live_fold("timeline", &html! { "What happened" (newest.unwrap_or_default()) }, &inside)
 }
 
 /// The lines for these rows. The rows are newest first, the lines oldest first.

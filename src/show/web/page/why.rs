@@ -3,8 +3,8 @@
 use defib_engine::finding::Class;
 use maud::{Markup, html};
 
-use super::{Scene, absent, live, words};
-use crate::api::{Chain, Level, Named, Open};
+use super::{Scene, absent, live_fold, words};
+use crate::api::{Chain, Level, Named, Open, State};
 use crate::report::picture::Branch;
 
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
@@ -12,41 +12,55 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
     let worst = |chain: &&Chain| Some(&chain.root) == state.root.as_ref();
     let (worst, others): (Vec<&Chain>, Vec<&Chain>) = state.incidents.iter().partition(worst);
     let incidents: Vec<&Chain> = worst.into_iter().chain(others).collect();
-    let alone = |one: &&Open| !incidents.iter().any(|chain| chain.findings.contains(&one.key));
-    let (advice, risks): (Vec<&Open>, Vec<&Open>) =
-        state.findings.iter().filter(alone).partition(|one| one.class == Class::Advice.name());
+    let risks = alone(state, false);
     let unchecked = state.unchecked();
-    if incidents.is_empty() && risks.is_empty() && advice.is_empty() && unchecked.is_empty() {
+    if incidents.is_empty() && risks.is_empty() && unchecked.is_empty() {
         return absent("why");
     }
-    let tree = |of: &[Named], root: Option<&Named>| {
-        let trees = state.trees(of);
-        html! { ul.tree { @for one in &trees { (branch(one, root, false)) } } }
-    };
-    let keys = |open: Vec<&Open>| open.into_iter().map(|one| one.key.clone()).collect::<Vec<_>>();
     let inside = html! {
         @for chain in &incidents {
             @if incidents.len() > 1 || chain.again.is_some() {
                 h3 { "Incident " (chain.incident) @if let Some(again) = &chain.again { ", " (again) } }
             }
-            (tree(&chain.findings, Some(&chain.root)))
+            (tree(state, &chain.findings, Some(&chain.root)))
         }
         @if !risks.is_empty() {
             @if !incidents.is_empty() { h3 { "Also open" } }
-            (tree(&keys(risks), None))
+            (tree(state, &risks, None))
         }
         @if !unchecked.is_empty() {
             h3 { "Not known" }
             ul.untold { @for text in &unchecked { li { (words::sign(Level::Unknown)) " " (text) } } }
         }
-        @if !advice.is_empty() {
-            details #advice {
-                summary { "Advice for a quiet day (" (advice.len()) ")" }
-                (tree(&keys(advice), None))
+    };
+    html! {
+        section #why data-live="" {
+            details #why-fold open="" {
+                summary { "Why " span.quiet { "each symptom with its causes" } }
+                div.inside { (inside) }
             }
         }
-    };
-    live("why", "Why", &inside)
+    }
+}
+
+pub(super) fn advice(scene: &Scene<'_>) -> Markup {
+    let advice = alone(scene.state, true);
+    if advice.is_empty() {
+        return absent("advice");
+    }
+    let summary = html! { "Advice for a quiet day " span.quiet { (advice.len()) } };
+    live_fold("advice", &summary, &tree(scene.state, &advice, None))
+}
+
+/// The findings that belong to no incident: the advice, or the others.
+fn alone(state: &State, advice: bool) -> Vec<Named> {
+    let alone = |one: &&Open| !state.incidents.iter().any(|chain| chain.findings.contains(&one.key));
+    let such = state.findings.iter().filter(alone).filter(|one| (one.class == Class::Advice.name()) == advice);
+    such.map(|one| one.key.clone()).collect()
+}
+
+fn tree(state: &State, of: &[Named], root: Option<&Named>) -> Markup {
+    html! { ul.tree { @for one in &state.trees(of) { (branch(one, root, false)) } } }
 }
 
 /// A finding, with its causes beneath it.

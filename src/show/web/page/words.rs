@@ -1,4 +1,4 @@
-//! Small pieces that every section uses: times, durations, signs.
+//! Small pieces that every section uses: times, durations, signs, commands.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use defib_base::wall;
 use defib_engine::time::Human;
 use maud::{Markup, html};
 
-use super::Scene;
+use super::Age;
 use crate::api::Level;
 
 /// A level's sign.
@@ -20,10 +20,28 @@ pub(super) fn time(unix_ms: i64) -> Markup {
     html! { time datetime=(whole) title=(whole) { (wall::time(unix_ms)) } }
 }
 
-/// How long ago something was. In live sections the text is empty, because a script fills it in and updates it.
-pub(super) fn ago(unix_ms: i64, scene: &Scene<'_>) -> Markup {
-    let text = if scene.live { String::new() } else { Human(between(unix_ms, scene.age.as_of_ms)).to_string() };
+/// `2026-11-26`, in UTC.
+pub(super) fn date(unix_ms: i64) -> String {
+    wall::date_time(unix_ms).split('T').next().unwrap_or_default().to_owned()
+}
+
+/// How long ago something was. In `live` sections the text is empty, because a script fills it in and updates it.
+pub(super) fn ago(unix_ms: i64, age: Age, live: bool) -> Markup {
+    let text = if live { String::new() } else { length(between(unix_ms, age.as_of_ms)) };
     html! { span.ago data-since=(unix_ms) { (text) } }
+}
+
+/// `2m30s`, in whole seconds.
+pub(super) fn length(length: Duration) -> String {
+    match length.as_secs() {
+        0 => "0s".to_owned(),
+        seconds => Human(Duration::from_secs(seconds)).to_string(),
+    }
+}
+
+/// `1 day`, `2 days`.
+pub(super) fn counted(many: i64, unit: &str) -> String {
+    format!("{many} {unit}{}", if many == 1 { "" } else { "s" })
 }
 
 /// Capitalises the first letter of a sentence. Names of programs keep their small letter.
@@ -47,7 +65,57 @@ pub(super) fn typed(text: &str) -> Markup {
     }
 }
 
+/// A step for a person. A colon announces the commands to type, up to the end of the sentence, and these can be copied.
+/// Other code is only mentioned, and may be what nobody should type. A sentence's only command has a line of its own.
+pub(super) fn step(text: &str) -> Markup {
+    let mut parts = text.split('`');
+    let mut before = parts.next().unwrap_or_default();
+    let mut all = vec![html! { (before) }];
+    let mut announced = false;
+    while let Some(code) = parts.next() {
+        let after = parts.next().unwrap_or_default();
+        let colon = before.trim_end().ends_with(':');
+        announced = colon || (announced && !before.contains('.'));
+        let copied = announced && code.contains(' ');
+        let ends = after.strip_prefix('.').filter(|_| copied && colon);
+        all.push(html! {
+            @if copied { (command(code, ends.is_some())) } @else { code { (code) } }
+            (ends.unwrap_or(after))
+        });
+        before = after;
+    }
+    html! { @for one in all { (one) } }
+}
+
+/// A command that never breaks: it scrolls. The style sheet shows the button only where the script runs.
+pub(super) fn command(command: &str, alone: bool) -> Markup {
+    html! {
+        span.command.alone[alone] {
+            code tabindex="0" { (command) }
+            button.copy type="button" aria-label={ "Copy " (command) } title="Copy" {}
+        }
+    }
+}
+
 /// The time between two time stamps; zero if the second is earlier.
 pub(super) fn between(from_ms: i64, until_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(until_ms.saturating_sub(from_ms)).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_command_that_a_colon_announces_can_be_copied() {
+        let shown = |text| step(text).into_string();
+        let alone = shown("Limit it: `qm set 201 --cpulimit 4`. Then wait.");
+        assert!(alone.contains(r#"<span class="command alone"><code tabindex="0">qm set 201 --cpulimit 4</code>"#));
+        assert!(alone.ends_with("</button></span> Then wait."), "{alone}");
+        let within = shown("Restart it: `qm stop 1`, then `qm start 1`.");
+        assert!(within.matches("<button").count() == 2 && !within.contains("alone") && within.ends_with('.'));
+        assert_eq!(shown("Do not use `talosctl reset`."), "Do not use <code>talosctl reset</code>.");
+        assert_eq!(shown("Set `bwlimit`."), "Set <code>bwlimit</code>.");
+        assert_eq!(shown("Look: `qm list`. Do not use `qm destroy`.").matches("<button").count(), 1);
+    }
 }

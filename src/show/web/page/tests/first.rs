@@ -1,0 +1,150 @@
+//! What comes first on a page: the cause and the steps, the outlook of a quiet day, the recommended action.
+
+use defib_engine::action::ActionClass;
+use defib_engine::command::{Plan, Preview};
+use defib_engine::status::Figures;
+
+use super::super::super::archive::DAY_MS;
+use super::*;
+use crate::api::{Postmortem, Statement};
+
+const AGE: Age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: false };
+
+fn with_headline(change: impl FnOnce(&mut Headline)) -> String {
+    scene((&watched(), Some(&outage())), &[], Duration::ZERO, |scene| {
+        let mut state = scene.state.clone();
+        change(&mut state.headline);
+        cluster(&Scene { state: &state, ..scene })
+    })
+}
+
+fn report(text: &str) -> Postmortem {
+    let said = vec![Statement { text: text.to_owned(), rows: vec![7], ..Statement::default() }];
+    Postmortem {
+        version: 1,
+        model: false,
+        cluster: "prod".to_owned(),
+        incident: "I-7".to_owned(),
+        worst: Level::Outage,
+        began_ms: NOW_MS - 3 * DAY_MS,
+        ended_ms: Some(NOW_MS - 2 * DAY_MS),
+        outage_ms: 372_900,
+        root: Some((&key("machine-unreachable", Some("cp3"))).into()),
+        summary: said.clone(),
+        impact: said.clone(),
+        cause: said.clone(),
+        chain: said.clone(),
+        before: said.clone(),
+        timeline: said.clone(),
+        done: said.clone(),
+        not_done: said.clone(),
+        to_do: said,
+        gaps: Vec::new(),
+    }
+}
+
+#[test]
+fn who_is_affected_the_cause_and_the_steps_come_before_everything_else() {
+    let page = with_headline(|headline| {
+        (headline.affected, headline.owner) = (Some("Pods go on.".to_owned()), Some("ann".to_owned()));
+        (headline.sure, headline.changed) = (Some("likely".to_owned()), Some("a roll-out".to_owned()));
+    });
+    let text = read(&page);
+    let order =
+        ["Pods go on.", "Owner: ann", "Cause likely", "Changed a roll-out", "What you can do", "What defib does"];
+    let places: Vec<_> = order.iter().chain(&["Where", "Why"]).map(|words| text.find(words).expect(words)).collect();
+    assert!(places.is_sorted(), "{text}");
+    assert!(page.contains(r#"href="/clusters/prod/incidents/I-7""#), "{page}");
+}
+
+#[test]
+fn a_runbook_is_a_link_only_to_the_web() {
+    let page = |runbook: &str| with_headline(|headline| headline.runbook = Some(runbook.to_owned()));
+    assert!(page("https://wiki.example/a?b&c").contains(r#"<a href="https://wiki.example/a?b&amp;c" rel="#));
+    for other in ["javascript://%0aalert(1)", "file:///etc/runbook", "the red folder", "//wiki.example"] {
+        assert!(page(other).contains(&format!("Runbook: <b>{other}</b>")), "{other}");
+    }
+}
+
+#[test]
+fn every_section_that_a_script_gets_has_its_place_on_the_page() {
+    scene((&watched(), Some(&outage())), &rows(), Duration::ZERO, |scene| {
+        let page = cluster(&scene);
+        for (id, _) in parts(&scene).sections {
+            assert_eq!(page.matches(&format!(" id=\"{id}\"")).count(), 1, "{id}");
+        }
+    });
+}
+
+#[test]
+fn a_quiet_day_shows_the_uptime_the_last_outage_and_the_next_certificate() {
+    let until =
+        |days: i64| Figures { certificate_not_after: Some(UnixMs(NOW_MS + days * DAY_MS)), ..Figures::default() };
+    let figures = [("cp1".to_owned(), until(300)), ("cp2".to_owned(), until(41))].into();
+    let day =
+        Day { cluster: "prod".to_owned(), day: NOW_MS / DAY_MS - 3, watched_minutes: 1440.0, outage_minutes: 6.2 };
+    let quiet = Quiet { days: vec![day], last_outage: Some(report("").into()) };
+    let status = Status { figures, ..healthy() };
+    let page = scene((&watched(), Some(&status)), &[], Duration::ZERO, |scene| {
+        cluster(&Scene { quiet: Some(&quiet), ..scene })
+    });
+    for words in [
+        "Uptime at 192.0.2.100:6443",
+        "6m12s of outage in the 24h that defib watched.99.56 %",
+        "Last outage3d ago, for 6m12s",
+        "Report of I-7",
+        "Expires in 41 daysOn cp2, valid until 2027-01-06.",
+        "Next riskNone known",
+    ] {
+        assert!(read(&page).contains(words), "{words:?} is not in {}", read(&page));
+    }
+    assert!(page.contains("The last 30 days. outage: 1, not watched: 29"), "{page}");
+}
+
+#[test]
+fn the_list_of_clusters_has_the_cause_and_the_duration() {
+    let text = read(&overview(&[tab(&watched(), Mode::Observe, Some(&outage()))], &Days::new(), AGE));
+    assert!(text.contains("Cause: cp3 ") && text.contains("for 2m30s"), "{text}");
+}
+
+#[test]
+fn no_sentence_of_a_report_is_ever_markup() {
+    let page = incident((&watched(), Mode::Observe), (&[], AGE), &report("<img src=x>: `a \"><img>`."), &[]);
+    assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 9, "{page}");
+    assert!(read(&page).contains("6m12s of outage") && !page.contains("does not know"), "{page}");
+}
+
+#[test]
+fn the_card_on_top_is_a_repair_and_says_whether_it_can_be_undone() {
+    let plan = |playbook: &str, node: &str, step: &str, class| Plan {
+        playbook: playbook.to_owned(),
+        node: node.to_owned(),
+        called_for: Some(key("host-starved", Some(node))),
+        steps: vec![format!("collect-evidence on {node}"), format!("{step} on {node}")],
+        class,
+        proof: Proof::Unproven,
+        judgement: Judgement::default(),
+        limits: String::new(),
+        verify: String::new(),
+        fingerprint: String::new(),
+    };
+    let top = |plans: &[Plan]| {
+        let preview = Preview { cluster: "prod".to_owned(), plans: plans.to_vec() };
+        let wanted = (Ok(&preview), Wish::default());
+        let page = review((&watched(), &Settled::default()), (&[], AGE), Some(&outage()), wanted, Some(&stamp()));
+        read(page.split("class=\"folds\"").next().unwrap())
+    };
+    let plans = [
+        plan("quorum-lost", "cp1", "collect-evidence", ActionClass::Harmless),
+        plan("replace", "cp1", "replace-member", ActionClass::Erasing),
+        plan("prioritise", "cp2", "prioritise-vm", ActionClass::Service),
+        plan("prioritise", "cp3", "prioritise-vm", ActionClass::Service),
+    ];
+    let text = top(&plans);
+    for words in ["defib recommendsGive cp2 more CPU time", "Can it be undone?Yes.", "It could also run on cp3"] {
+        assert!(text.contains(words), "{words:?} is not in {text}");
+    }
+    assert_eq!(text.matches("to confirm").count(), 1, "{text}");
+    assert!(top(&plans[..2]).contains("defib recommends no action"));
+    assert!(top(&[plan("reboot", "cp1", "reboot-node default", ActionClass::Disruptive)]).contains("undone?No."));
+}
