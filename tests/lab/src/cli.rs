@@ -60,6 +60,9 @@ enum Task {
         /// Real nodes of Talos, with its own machined and VIP, and without Proxmox; takes about 5 GB
         #[arg(long)]
         talos: bool,
+        /// Two workers, too, and a node controller that marks a silent node NotReady after 10 s
+        #[arg(long, conflicts_with = "talos")]
+        workers: bool,
     },
     /// Take the lab away, whatever its state
     Down,
@@ -74,7 +77,7 @@ enum Task {
         /// lose-quorum
         #[arg(value_parser = fault)]
         fault: Kind,
-        /// cp1, cp2 or cp3
+        /// cp1, cp2, cp3, worker1 or worker2
         #[arg(value_parser = node)]
         node: Option<Node>,
         /// Break it for a `defib-lab proxmox` that runs alone, by its state file
@@ -112,7 +115,7 @@ enum Task {
         /// Leave the terminal
         #[arg(long, hide = true)]
         detach: bool,
-        /// cp1, cp2, cp3, pve1, pve2, ops or bridge
+        /// cp1, cp2, cp3, worker1, worker2, pve1, pve2, ops or bridge
         #[arg(value_parser = place)]
         place: Place,
         /// The program and its arguments
@@ -126,6 +129,8 @@ enum Task {
     },
     #[command(hide = true)]
     ProxmoxHosts,
+    #[command(hide = true)]
+    Collector,
     #[command(hide = true)]
     Neighbour {
         id: u64,
@@ -194,7 +199,7 @@ struct Drill {
 #[derive(Args)]
 struct Repeat {
     /// Which one
-    #[arg(value_parser = [drill::BACK_OFF, drill::HOST_STARVED, drill::INCIDENT_A])]
+    #[arg(value_parser = [drill::BACK_OFF, drill::HOST_STARVED, drill::INCIDENT_A, drill::INCIDENT_B])]
     name: String,
     /// How often with defib (with --append: 0 if not given)
     #[arg(
@@ -302,8 +307,8 @@ fn run(cli: Cli) -> Result<ExitCode, Trouble> {
     let json = cli.output == Output::Json;
     match cli.command {
         Task::Build { judges } => build(json, judges)?,
-        Task::Up { back_off_cap, in_memory, talos } => {
-            let lab = Lab::up(&UpOptions { say, back_off_cap_s: back_off_cap, in_memory, talos })?;
+        Task::Up { back_off_cap, in_memory, talos, workers } => {
+            let lab = Lab::up(&UpOptions { say, back_off_cap_s: back_off_cap, in_memory, talos, workers })?;
             print_done(json, &lab.about(), &usage(lab.layout()));
         }
         Task::Down => {
@@ -350,6 +355,7 @@ fn run(cli: Cli) -> Result<ExitCode, Trouble> {
         Task::Relay { port } => defib_lab::relay(port)?,
         Task::Proxmox(asked) => answer_alone(asked, json)?,
         Task::ProxmoxHosts => proxmox::run_hosts()?,
+        Task::Collector => drill::collect()?,
         Task::Neighbour { id, work } => proxmox::run_neighbour(id, work)?,
         Task::Join { node } => defib_lab::run_join(node)?,
         Task::Machined { node } => defib_lab::run_machined(node, &defib_lab::program()?)?,
@@ -456,7 +462,7 @@ fn print_done(json: bool, object: &impl Serialize, text: &str) {
 
 fn usage(layout: &Layout) -> String {
     let run = layout.run().display();
-    let nodes: Vec<String> = Node::ALL.iter().map(|node| format!("{node} {}", node.address())).collect();
+    let nodes: Vec<String> = layout.nodes().map(|node| format!("{node} {}", node.address())).collect();
     format!(
         "
 The lab is up: {nodes}; VIP {VIP}:{API_PORT}; gateway and canary {GATEWAY}.

@@ -284,7 +284,7 @@ pub(crate) fn mend(fault: Fault, lab: &Lab) -> Result<(), FaultError> {
 /// The faults that last at this moment, as the kernel shows them; a lost VIP as what it is, an agent that hangs.
 pub(crate) fn lasting(layout: &Layout, cgroups: &Cgroups) -> Result<Vec<Fault>, FaultError> {
     let mut found = Vec::new();
-    for node in Node::ALL {
+    for node in layout.nodes() {
         if throttle::has_quota(cgroups, &cgroup(node, None)) {
             found.push(Fault::Starve(node));
         }

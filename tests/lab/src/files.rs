@@ -7,6 +7,22 @@ use crate::node::{FilesError, kubeconfig, put};
 const PLAYBOOK: &str = include_str!("../../../playbooks/restart-kubelet.yaml");
 /// What is shortened in the drill's copy, and what stands there instead.
 const SETTLED: (&str, &str) = ("pod-settled: 5m", "pod-settled: 20s");
+/// The shipped playbooks that a configuration can allow without a hypervisor.
+const ARMABLE: [&str; 13] = [
+    "restart-kubelet",
+    "restart-apiserver",
+    "reclaim-space",
+    "release-vip",
+    "quorum-lost",
+    "start-kubelet",
+    "unwedge-kubelet",
+    "revive-vip",
+    "move-leader",
+    "reboot-runtime",
+    "reboot-wedged",
+    "reboot-hung-etcd",
+    "reboot-unrevived",
+];
 
 /// Why a file is not there.
 #[derive(Debug, thiserror::Error)]
@@ -31,6 +47,12 @@ pub(crate) fn write(layout: &Layout) -> Result<(), UserFilesError> {
 /// Has the drill's defib ask the Proxmox beneath the nodes, too, and allows it these playbooks besides.
 pub(crate) fn drill_beneath(layout: &Layout, playbooks: &[&str]) -> Result<(), UserFilesError> {
     Ok(put(&layout.drill_config(), &config("act", "drill-journal", Some("drill-playbooks"), playbooks))?)
+}
+
+/// Allows the drill's defib every playbook that goes through Talos or etcd and may start by itself, reboots too.
+pub(crate) fn drill_fully_armed(layout: &Layout) -> Result<(), UserFilesError> {
+    let text = config("act", "drill-journal", Some("drill-playbooks"), &[]);
+    Ok(put(&layout.drill_config(), &text.replace("[restart-kubelet]", &format!("[{}]", ARMABLE.join(", "))))?)
 }
 
 /// `beneath`: what may be done through the Proxmox beneath the nodes; it is asked where there is any.

@@ -12,6 +12,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 use serde::{Deserialize, Serialize};
 
+use crate::api::ApiError;
 use crate::fault::{self, Fault, FaultError};
 use crate::files::{self, UserFilesError};
 use crate::layout::{self, Layout, NAMED, Node, Part, Place, cgroup};
@@ -29,6 +30,7 @@ use crate::system::network::{self, NetworkError};
 use crate::system::process::{ProcessError, is_program, leave_running, on_path};
 use crate::talos::TalosError;
 use crate::teardown::{self, Before, TeardownError};
+use crate::workers;
 
 /// Where distributions put the CNI plugins.
 const CNI_FOLDERS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
@@ -134,6 +136,12 @@ pub enum LabError {
     /// It does not serve.
     #[error(transparent)]
     Ready(#[from] ReadyError),
+    /// An API server did not do what the lab asked for.
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    /// Not every node is Ready.
+    #[error("not every node is Ready after {} s; the logs are in {}", WHOLE_DEADLINE.as_secs(), .0.display())]
+    NodesNotReady(PathBuf),
     /// A fault.
     #[error(transparent)]
     Fault(#[from] FaultError),
@@ -160,11 +168,14 @@ pub struct UpOptions {
     pub in_memory: bool,
     /// The nodes run real Talos, in container mode.
     pub talos: bool,
+    /// Two workers run beside the control planes, and the node controller marks a silent node NotReady. Not with
+    /// `talos`.
+    pub workers: bool,
 }
 
 impl Default for UpOptions {
     fn default() -> Self {
-        Self { say: |_| {}, back_off_cap_s: None, in_memory: false, talos: false }
+        Self { say: |_| {}, back_off_cap_s: None, in_memory: false, talos: false, workers: false }
     }
 }
 
@@ -202,13 +213,20 @@ impl Lab {
             lab.mark_ready(programs, options)?;
             return Ok(lab);
         }
-        say(&format!("namespaces and bridge are there; starting three nodes on cgroup {}", lab.cgroups.version()));
+        say(&format!("namespaces and bridge are there; starting the nodes on cgroup {}", lab.cgroups.version()));
         proxmox::raise(&lab)?;
+        if options.workers {
+            workers::read_programs(&programs);
+        }
         for node in Node::ALL {
             lab.settle(node)?;
             lab.boot(node)?;
         }
         ready::wait(&lab.layout, &say)?;
+        if options.workers {
+            workers::raise(&lab)?;
+            say("the workers are Ready");
+        }
         lab.wait_until_whole()?;
         lab.mark_ready(programs, options)?;
         Ok(lab)
@@ -325,7 +343,7 @@ impl Lab {
         if self.layout.proxmox().exists() {
             proxmox::change(self, Estate::heal)?;
         }
-        for node in Node::ALL {
+        for node in self.layout.nodes() {
             // Thaws what hangs, too: all of a node is.
             for fault in [
                 Fault::Freeze(node),
@@ -340,14 +358,14 @@ impl Lab {
         }
         self.mend(Fault::IsolateOps)?;
         self.mend(Fault::StarveOps)?;
-        for node in Node::ALL {
+        for node in self.layout.nodes() {
             let _power = power::hold(&self.layout, node)?;
             if !self.runs(node, Part::Machined) || !self.comes(node, Part::Kubelet, BACK_BY_ITSELF) {
                 self.cgroups.kill_all(&cgroup(node, None))?;
                 self.boot(node)?;
                 continue;
             }
-            if !self.runs(node, Part::Vip) {
+            if !node.is_worker() && !self.runs(node, Part::Vip) {
                 self.start(node, Part::Vip)?;
             }
             // It may have ended by itself since.
@@ -399,8 +417,8 @@ impl Lab {
         noted.map_err(|source| LabError::File { path: teardown::BEFORE.into(), source })?;
         pki::make(layout)?;
         image::write(&layout.image())?;
-        for node in Node::ALL {
-            node::write(layout, node, cni, options.back_off_cap_s)?;
+        for node in Node::every().filter(|node| options.workers || !node.is_worker()) {
+            node::write(layout, node, cni, options)?;
         }
         Ok(files::write(layout)?)
     }
@@ -420,8 +438,8 @@ impl Lab {
     /// Waits until every part of every node has a process: the controller managers, by whom nothing is served, too.
     fn wait_until_whole(&self) -> Result<(), LabError> {
         let began = Instant::now();
-        for node in Node::ALL {
-            for part in Part::ALL {
+        for node in self.layout.nodes() {
+            for &part in node.parts() {
                 while !self.runs(node, part) {
                     if began.elapsed() > WHOLE_DEADLINE {
                         return Err(LabError::Incomplete { part, node });
@@ -434,7 +452,7 @@ impl Lab {
     }
 
     /// A node's machine says from now on that it booted ten minutes earlier.
-    fn settle(&self, node: Node) -> Result<(), LabError> {
+    pub(crate) fn settle(&self, node: Node) -> Result<(), LabError> {
         let path = self.layout.settled(node);
         std::fs::write(&path, "").map_err(|source| LabError::File { path, source })
     }
@@ -442,7 +460,7 @@ impl Lab {
     /// The node's own start: machined, which starts the rest, and the VIP's agent.
     pub(crate) fn boot(&self, node: Node) -> Result<(), LabError> {
         self.start(node, Part::Machined)?;
-        self.start(node, Part::Vip)
+        if node.is_worker() { Ok(()) } else { self.start(node, Part::Vip) }
     }
 
     /// Starts one of the lab's own agents in its node's namespace and cgroup; it outlives us.

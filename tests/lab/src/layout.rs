@@ -61,10 +61,10 @@ pub(crate) fn may_be_called(lab: &str) -> bool {
 
 /// What is not a node of the lab.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not one of cp1, cp2, cp3")]
+#[error("{0:?} is not one of cp1, cp2, cp3, worker1, worker2")]
 pub struct NotANode(pub String);
 
-/// A control-plane node.
+/// A node of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Node {
     /// 192.0.2.1
@@ -73,18 +73,41 @@ pub enum Node {
     Cp2,
     /// 192.0.2.3
     Cp3,
+    /// 192.0.2.21, in a lab with workers.
+    Worker1,
+    /// 192.0.2.22, in a lab with workers.
+    Worker2,
 }
 
 impl Node {
-    /// All of them, in order.
+    /// All control planes, in order.
     pub const ALL: [Self; 3] = [Self::Cp1, Self::Cp2, Self::Cp3];
+    /// The workers, which a lab has only on request.
+    pub const WORKERS: [Self; 2] = [Self::Worker1, Self::Worker2];
 
-    /// `cp1`, `cp2` or `cp3`: the node's name to Kubernetes, etcd and everybody.
+    /// The control planes, and then the workers.
+    pub fn every() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().chain(Self::WORKERS)
+    }
+
+    /// Whether it is a worker: a node without etcd, static pods and the VIP's agent.
+    pub fn is_worker(self) -> bool {
+        Self::WORKERS.contains(&self)
+    }
+
+    /// The parts that it runs.
+    pub fn parts(self) -> &'static [Part] {
+        if self.is_worker() { &[Part::Containerd, Part::Kubelet, Part::Machined] } else { &Part::ALL }
+    }
+
+    /// Such as `cp1` or `worker1`: the node's name to Kubernetes, etcd and everybody.
     pub fn name(self) -> &'static str {
         match self {
             Self::Cp1 => "cp1",
             Self::Cp2 => "cp2",
             Self::Cp3 => "cp3",
+            Self::Worker1 => "worker1",
+            Self::Worker2 => "worker2",
         }
     }
 
@@ -94,6 +117,8 @@ impl Node {
             Self::Cp1 => Ipv4Addr::new(192, 0, 2, 1),
             Self::Cp2 => Ipv4Addr::new(192, 0, 2, 2),
             Self::Cp3 => Ipv4Addr::new(192, 0, 2, 3),
+            Self::Worker1 => Ipv4Addr::new(192, 0, 2, 21),
+            Self::Worker2 => Ipv4Addr::new(192, 0, 2, 22),
         }
     }
 
@@ -102,16 +127,18 @@ impl Node {
         (self.address(), API_PORT).into()
     }
 
-    /// The virtual machine that the node is, by its number on the Proxmox beneath: 101 to 103.
+    /// The virtual machine that the node is, by its number on the Proxmox beneath: 101 to 103, 201 and 202.
     pub fn vm(self) -> u64 {
         match self {
             Self::Cp1 => 101,
             Self::Cp2 => 102,
             Self::Cp3 => 103,
+            Self::Worker1 => 201,
+            Self::Worker2 => 202,
         }
     }
 
-    /// The node whose virtual machine has this number.
+    /// The control plane whose virtual machine has this number.
     pub fn of_vm(id: u64) -> Option<Self> {
         Self::ALL.into_iter().find(|node| node.vm() == id)
     }
@@ -132,7 +159,7 @@ impl FromStr for Node {
     type Err = NotANode;
 
     fn from_str(text: &str) -> Result<Self, NotANode> {
-        Self::ALL.into_iter().find(|node| node.name() == text).ok_or_else(|| NotANode(text.to_owned()))
+        Self::every().find(|node| node.name() == text).ok_or_else(|| NotANode(text.to_owned()))
     }
 }
 
@@ -187,7 +214,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// All of them, the bridge first.
+    /// Those that every lab has, the bridge first.
     pub const ALL: [Self; 7] = [
         Self::Bridge,
         Self::Ops,
@@ -223,13 +250,14 @@ impl FromStr for Place {
     type Err = NotAPlace;
 
     fn from_str(text: &str) -> Result<Self, NotAPlace> {
-        Self::ALL.into_iter().find(|place| place.name() == text).ok_or_else(|| NotAPlace(text.to_owned()))
+        let mut all = Self::ALL.into_iter().chain(Node::WORKERS.map(Self::Node));
+        all.find(|place| place.name() == text).ok_or_else(|| NotAPlace(text.to_owned()))
     }
 }
 
 /// What is neither a node nor another namespace of the lab.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not one of cp1, cp2, cp3, pve1, pve2, ops, bridge")]
+#[error("{0:?} is not one of cp1, cp2, cp3, worker1, worker2, pve1, pve2, ops, bridge")]
 pub struct NotAPlace(pub String);
 
 /// A part of a node that can be broken by itself.
@@ -396,6 +424,16 @@ impl Layout {
         self.run.join(node.name())
     }
 
+    /// The workers of this lab: both, or none.
+    pub fn workers(&self) -> impl Iterator<Item = Node> {
+        Node::WORKERS.into_iter().filter(|worker| self.node(*worker).exists())
+    }
+
+    /// The nodes of this lab: the control planes, and then its workers.
+    pub fn nodes(&self) -> impl Iterator<Item = Node> {
+        Node::ALL.into_iter().chain(self.workers())
+    }
+
     /// What a part of a node writes: its stdout and stderr. Pods write elsewhere.
     pub fn log(&self, node: Node, part: Part) -> PathBuf {
         self.node(node).join(format!("{part}.log"))
@@ -450,7 +488,9 @@ pub fn host_cgroup(host: Host) -> String {
 
 /// The cgroup of a node, which is a guest of `pve1`; of one part of it where `part` has one.
 pub fn cgroup(node: Node, part: Option<Part>) -> String {
-    let own = format!("{}/{node}", host_cgroup(Host::Pve1));
+    // A worker is a guest that the Proxmox has in every lab, and keeps under its number.
+    let guest = if node.is_worker() { node.vm().to_string() } else { node.to_string() };
+    let own = format!("{}/{guest}", host_cgroup(Host::Pve1));
     match part {
         Some(part) if part.has_cgroup() => format!("{own}/{part}"),
         _ => own,

@@ -7,6 +7,7 @@
 //!
 //! Left out, by intent: anything of defib's. The lab judges defib, so it shares no code with it.
 
+mod api;
 mod bare;
 pub mod drill;
 mod exec;
@@ -30,7 +31,9 @@ mod talos;
 mod teardown;
 pub mod traffic;
 pub mod vip;
+mod workers;
 
+pub use api::ApiError;
 pub use exec::{ExecError, Joined, exec};
 pub use fault::Fault;
 pub use https::HttpsError;

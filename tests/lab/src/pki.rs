@@ -82,7 +82,13 @@ pub(crate) fn make(layout: &Layout) -> Result<(), PkiError> {
     for node in Node::ALL {
         holders.extend(of_node(node));
     }
+    for worker in Node::WORKERS {
+        let [_, machined, _, kubelet] = of_node(worker);
+        holders.extend([machined, kubelet]);
+    }
     holders.extend([
+        // With it a control plane passes a call on, in the name of its caller.
+        client("talos", "apid", "apid", "os:impersonator"),
         client("etcd", "apiserver-etcd", "kube-apiserver-etcd-client", ""),
         client("etcd", "machined-etcd", "machined", ""),
         client("etcd", "defib-etcd", "defib", ""),

@@ -48,12 +48,13 @@ pub fn of(lab: &Lab) -> Result<Status, LabError> {
     let mut answer = || answers.next().unwrap_or_default();
     // Real Talos holds the VIP by itself.
     let is_there = |part: &Part| *part != Part::Vip || !lab.layout().is_talos();
-    let nodes = Node::ALL.map(|node| NodeStatus {
+    let status = |node: Node| NodeStatus {
         node: node.to_string(),
         address: node.address().to_string(),
-        runs: Part::ALL.into_iter().filter(is_there).map(|part| (part.name(), lab.runs(node, part))).collect(),
-        readyz: answer(),
-    });
+        runs: node.parts().iter().copied().filter(is_there).map(|part| (part.name(), lab.runs(node, part))).collect(),
+        readyz: if node.is_worker() { "-".to_owned() } else { answer() },
+    };
+    let nodes = lab.layout().nodes().map(status).collect();
     let mut holders = Vec::new();
     for node in Node::ALL {
         if holds_vip(lab, node)? {
@@ -62,14 +63,15 @@ pub fn of(lab: &Lab) -> Result<Status, LabError> {
     }
     Ok(Status {
         about: lab.about(),
-        nodes: nodes.to_vec(),
+        nodes,
         vip_holders: holders,
         vip: answer(),
         faults: lab.faults()?.iter().map(Fault::to_string).collect(),
     })
 }
 
-fn holds_vip(lab: &Lab, node: Node) -> Result<bool, LabError> {
+/// Whether a node carries the VIP.
+pub(crate) fn holds_vip(lab: &Lab, node: Node) -> Result<bool, LabError> {
     let place = lab.layout().namespace(Place::Node(node));
     let shown = namespace::inside(&place, || run("ip", &["-o", "address", "show", "dev", DEVICE]));
     let shown = shown.map_err(crate::system::network::NetworkError::from)??;
@@ -84,11 +86,11 @@ impl Status {
             let programs: Vec<String> = about.programs.iter().map(|p| format!("{} {}", p.name, p.version)).collect();
             text.push_str(&format!("cgroup {}; {}\n\n", about.cgroups, programs.join(", ")));
         }
-        text.push_str("node  address    not running                readyz\n");
+        text.push_str("node    address    not running                readyz\n");
         for node in &self.nodes {
             let gone: Vec<&str> = node.runs.iter().filter(|(_, runs)| !**runs).map(|(part, _)| *part).collect();
             let gone = if gone.is_empty() { "-".to_owned() } else { gone.join(", ") };
-            text.push_str(&format!("{:<5} {:<10} {gone:<26} {}\n", node.node, node.address, node.readyz));
+            text.push_str(&format!("{:<7} {:<10} {gone:<26} {}\n", node.node, node.address, node.readyz));
         }
         let held = if self.vip_holders.is_empty() { "nobody".to_owned() } else { self.vip_holders.join(" and ") };
         let faults = if self.faults.is_empty() { "none".to_owned() } else { self.faults.join(", ") };

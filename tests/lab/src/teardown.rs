@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::layout::{FIRST, FOLDERS, Layout, Node, lab};
+use crate::layout::{FIRST, FOLDERS, Layout, lab};
 use crate::system::cgroup::{CgroupError, Cgroups};
 use crate::system::mount::{MountError, unmount_below};
 
@@ -40,7 +40,7 @@ pub enum TeardownError {
 pub(crate) fn everything(layout: &Layout, cgroups: &Cgroups) -> Result<(), TeardownError> {
     cgroups.kill_all(lab())?;
     cgroups.remove(lab())?;
-    for node in Node::ALL {
+    for node in layout.nodes() {
         memory(&layout.node(node))?;
     }
     // Namespaces end here: each is held by a mount alone.

@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn the_cause_is_known_soon_and_every_run_helps() {
         let judged = |known_ms: u64, end: &str| {
-            let incident = Incident { incident: "I-1".into(), root: Some(CAUSE.into()), findings: Vec::new() };
+            let incident = Incident { incident: "I-1".into(), root: Some(CAUSE.into()), ..Incident::default() };
             let run = Run { run: "R-1".into(), state: end.into() };
             let records = vec![(1_000 + known_ms, Record::Incident(incident)), (60_000, Record::Run(run))];
             let evidence = Evidence {

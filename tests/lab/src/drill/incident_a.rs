@@ -201,7 +201,7 @@ mod tests {
             text: String::new(),
             change: Change::Raised,
         };
-        let incident = Incident { incident: "I-1".into(), root: Some("host-starved".into()), findings: Vec::new() };
+        let incident = Incident { incident: "I-1".into(), root: Some("host-starved".into()), ..Incident::default() };
         Evidence {
             drill: NAME,
             expected: Some(&EXPECTED),

@@ -103,17 +103,36 @@ pub(super) enum Change {
 pub(super) struct Finding {
     /// Its public name.
     pub(super) finding: String,
+    /// Its node, or `cluster`.
+    #[serde(default)]
+    pub(super) scope: String,
     /// Begun or ended.
     pub(super) change: Change,
+    /// Its evidence.
+    #[serde(default)]
+    pub(super) text: String,
+}
+
+#[cfg(test)]
+impl Finding {
+    /// A finding of the whole cluster that is raised.
+    pub(super) fn raised(finding: &str, text: &str) -> Self {
+        Self { finding: finding.into(), scope: "cluster".into(), change: Change::Raised, text: text.into() }
+    }
 }
 
 /// The body of an `incident`.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct Incident {
     /// Its name.
     pub(super) incident: String,
     /// The root finding's name.
     pub(super) root: Option<String>,
+    /// The root's node, or `cluster`.
+    pub(super) root_scope: Option<String>,
+    /// Such as `open` or `closed`.
+    #[serde(default)]
+    pub(super) state: String,
     /// The findings that belong to it.
     #[serde(default)]
     pub(super) findings: Vec<Named>,

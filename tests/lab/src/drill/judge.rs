@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::clock::UnixMs;
+use super::incident_b::Memory;
 use super::journal::{Change, Journal, Record};
 
 /// The finding that makes an incident the one that the drill is about.
@@ -112,6 +113,9 @@ pub struct Verdict {
     /// What a client of the lifeline saw, where the drill has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Client>,
+    /// Kills, flapping and advice, where the drill is about memory. Its contention ends when the memory is raised.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<Memory>,
     /// What should not have been, in sentences.
     pub violations: Vec<String>,
 }
@@ -190,6 +194,7 @@ pub(super) fn judge(evidence: &Evidence) -> Verdict {
         actions,
         holds: holds(&evidence.journal),
         client: None,
+        memory: None,
         violations,
     }
 }

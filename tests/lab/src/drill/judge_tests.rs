@@ -18,6 +18,7 @@ fn incident(root: &str, findings: &[&str]) -> Record {
         incident: "1".into(),
         root: Some(root.into()),
         findings: findings.iter().map(|name| Named { finding: (*name).into() }).collect(),
+        ..Incident::default()
     })
 }
 
@@ -33,7 +34,7 @@ fn hold(check: &str) -> Record {
 
 /// First fault at 1 s, contention over at 200 s, restart at 202 s, service at 220 s.
 fn good() -> Evidence {
-    let vip = Record::Finding(Finding { finding: "vip-lost".into(), change: Change::Raised });
+    let vip = Record::Finding(Finding::raised("vip-lost", ""));
     Evidence {
         drill: "back-off",
         expected: Some(&[Expected { action: RESTART, nodes: &["cp1", "cp2"], relieves: false }]),

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::judge::Verdict;
 use super::stage;
-use crate::layout::{Layout, Node, Part};
+use crate::layout::{Layout, Part};
 
 /// The most bytes that are kept of one file: its last ones.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -43,7 +43,7 @@ pub(super) fn files(folder: &Path, layout: &Layout) -> Result<(), KeepError> {
     }
     let logs = folder.join("logs");
     copy(&stage::defib_log(layout), &logs.join("defib.log"))?;
-    for node in Node::ALL {
+    for node in layout.nodes() {
         copy(&layout.call_log(node), &logs.join(format!("{node}-calls.jsonl")))?;
         for part in Part::ALL.into_iter().filter(|part| part.has_cgroup()) {
             copy(&layout.log(node, part), &logs.join(format!("{node}-{part}.log")))?;

@@ -1,6 +1,6 @@
 //! One drill many times, with defib and without: a line for each run as it ends, and a summary of them all.
 //!
-//! The runs share one lab, healed between them. A run passes when its drill's own judge says so; one that has no
+//! The runs share one lab, healed between them, unless the drill needs one of its own. A run passes when its drill's own judge says so; one that has no
 //! verdict does not pass, and the next one follows all the same. They may be made in parts: a later part is added to
 //! what a folder holds (`summary`). Left out: telling the stories, which are kept in files.
 
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::judge::Verdict;
-use super::{DrillError, DrillOptions, Told, run, summary};
+use super::{DrillError, DrillOptions, INCIDENT_B, Told, run, summary};
 use crate::{Lab, LabError, UpOptions};
 
 /// What to repeat.
@@ -66,6 +66,8 @@ pub fn many(options: &ManyOptions, tell: fn(&str)) -> Result<Many, DrillError> {
         return Ok(many);
     }
     let raised = match Lab::attach() {
+        Err(LabError::NotUp) if options.name == INCIDENT_B => None,
+        Ok(_) if options.name == INCIDENT_B => return Err(DrillError::NeedsOwnLab(INCIDENT_B)),
         Err(LabError::NotUp) => Some(Lab::up(&UpOptions::default())?),
         found => found.map(|_| None)?,
     };
@@ -122,8 +124,12 @@ fn line(run: &Run, times: usize) -> String {
         return line;
     };
     let _ = write!(line, "  API server ready {}", seconds(verdict.api_ready_ms.map(|ms| ms as f64)));
-    let _ = write!(line, "  VIP back {}", seconds(verdict.restored_ms.map(|ms| ms as f64)));
-    if run.with_defib {
+    let back = if verdict.memory.is_some() { "all well" } else { "VIP back" };
+    let _ = write!(line, "  {back} {}", seconds(verdict.restored_ms.map(|ms| ms as f64)));
+    if let Some(memory) = verdict.memory.as_ref().filter(|_| run.with_defib) {
+        let _ = write!(line, "  root {}", seconds(memory.root_ms.map(|ms| ms as f64)));
+        let _ = write!(line, "  closed {}", seconds(memory.closed_ms.map(|ms| ms as f64)));
+    } else if run.with_defib {
         let _ = write!(line, "  first action {}", seconds(verdict.acted_ms.map(|ms| ms as f64)));
     }
     let done: Vec<String> = verdict.actions.iter().map(|one| format!("{} {}", one.action, one.node)).collect();
@@ -151,7 +157,8 @@ impl Many {
     #[must_use]
     pub fn table(&self) -> String {
         type Of = fn(&Verdict) -> Option<f64>;
-        let rows: [(&str, bool, Of); 5] = [
+        let rows: [(&str, bool, Of); 6] = [
+            ("with defib: the incident closed", true, |verdict| Some(verdict.memory.as_ref()?.closed_ms? as f64)),
             ("with defib: first action", true, |verdict| verdict.acted_ms.map(|ms| ms as f64)),
             ("with defib: an API server ready", true, |verdict| verdict.api_ready_ms.map(|ms| ms as f64)),
             ("with defib: the VIP back", true, |verdict| verdict.restored_ms.map(|ms| ms as f64)),
@@ -166,6 +173,7 @@ impl Many {
                 continue;
             }
             times.sort_by(f64::total_cmp);
+            let name = if self.drill == INCIDENT_B { &name.replace("the VIP back", "all well") } else { name };
             // The lower of the two in the middle: a time that was measured.
             let (middle, last) = (times.get((times.len() - 1) / 2).copied(), times.last().copied());
             let _ = writeln!(text, "{name:<34} {:>3} {:>9} {:>9}", times.len(), seconds(middle), seconds(last));
@@ -207,6 +215,7 @@ mod tests {
             actions: vec![action; actions],
             holds: Vec::new(),
             client: None,
+            memory: None,
             violations: Vec::new(),
         }
     }

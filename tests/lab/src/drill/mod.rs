@@ -12,6 +12,7 @@ mod clock;
 mod defib;
 mod host_starved;
 mod incident_a;
+mod incident_b;
 mod journal;
 mod judge;
 mod keep;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 
 pub use clock::Late;
 pub use defib::DefibError;
+pub use incident_b::{Memory, collect};
 pub use journal::JournalError;
 pub use judge::{Action, Client, Held, Verdict};
 pub use keep::KeepError;
@@ -46,13 +48,15 @@ use story::{Story, Voice};
 pub use summary::SummaryError;
 
 /// The names of all drills.
-pub const DRILLS: [&str; 4] = [BACK_OFF, vip_lost::NAME, HOST_STARVED, INCIDENT_A];
+pub const DRILLS: [&str; 5] = [BACK_OFF, vip_lost::NAME, HOST_STARVED, INCIDENT_A, INCIDENT_B];
 /// The drill of incident A's end.
 pub const BACK_OFF: &str = back_off::NAME;
 /// The drill of incident A's beginning, where defib may help at once.
 pub const HOST_STARVED: &str = host_starved::NAME;
 /// The drill of incident A, whole.
 pub const INCIDENT_A: &str = incident_a::NAME;
+/// The drill of incident B. It raises a lab of its own.
+pub const INCIDENT_B: &str = incident_b::NAME;
 
 /// What to drill, and how to tell it.
 #[derive(Clone, Debug)]
@@ -81,6 +85,12 @@ pub enum DrillError {
     /// It is about what defib alone provides.
     #[error("the drill {0} is about defib's lifeline: without defib there is nothing to judge")]
     NeedsDefib(&'static str),
+    /// It cannot use the lab that is up.
+    #[error("the drill {0} starts a lab of its own: run `defib-lab down` first, or set DEFIB_LAB to another name")]
+    NeedsOwnLab(&'static str),
+    /// The kernel's log could not be followed.
+    #[error("cannot read the kernel's log, /dev/kmsg")]
+    KernelLog(#[source] std::io::Error),
     /// Something did not come in time.
     #[error(transparent)]
     Late(#[from] Late),
@@ -126,7 +136,10 @@ pub fn run(options: &DrillOptions) -> Result<Verdict, DrillError> {
     }
     let program = options.with_defib.then(|| defib::find(options.defib.clone())).transpose()?;
     let story = Arc::new(Story::new(options.told));
-    let (lab, raised) = stage::lab(&story)?;
+    let (lab, raised) = match options.name.as_str() {
+        INCIDENT_B => (stage::own_lab(INCIDENT_B, incident_b::lab, &story)?, true),
+        _ => stage::lab(&story)?,
+    };
     let claim = lab.claim()?;
     let verdict = perform(&options.name, &lab, program.clone(), &story);
     drop(claim);
@@ -162,6 +175,7 @@ fn perform(name: &str, lab: &Lab, program: Option<PathBuf>, story: &Arc<Story>) 
         vip_lost::NAME => vip_lost::perform(&mut stage),
         host_starved::NAME => host_starved::perform(&mut stage),
         incident_a::NAME => incident_a::perform(&mut stage),
+        incident_b::NAME => incident_b::perform(&mut stage),
         _ => Ok(judge::judge(&back_off::perform(&mut stage)?)),
     }
 }

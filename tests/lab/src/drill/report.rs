@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
+use super::incident_b::Memory;
 use super::judge::{Client, Verdict};
 
 /// How long the API servers take to return by themselves from the drill's back-off, as measured on this lab's parts.
@@ -18,18 +19,11 @@ pub(super) fn table(verdict: &Verdict, with_defib: bool) -> String {
     if let Some(client) = &verdict.client {
         return through(verdict, client);
     }
-    let seconds = |ms: Option<u64>| ms.map_or_else(|| "never".to_owned(), |ms| tenths(ms.cast_signed()));
-    let mut rows = Vec::new();
+    let mut rows = match &verdict.memory {
+        Some(memory) => of_memory(verdict, memory, with_defib),
+        None => of_contention(verdict, with_defib),
+    };
     if with_defib {
-        rows.push(("first finding, after the first fault", seconds(verdict.detected_ms)));
-        rows.push(("first action, after the contention ended", verdict.acted_ms.map_or("never".to_owned(), tenths)));
-    }
-    rows.push(("an API server ready, after the contention ended", seconds(verdict.api_ready_ms)));
-    rows.push(("the VIP serves again, after the contention ended", seconds(verdict.restored_ms)));
-    if with_defib {
-        if verdict.drill == super::BACK_OFF {
-            rows.push(("  (an API server ready, the cluster alone)", format!("{ALONE_S} when measured")));
-        }
         rows.push(("root cause", verdict.root.clone().unwrap_or_else(|| "not named".to_owned())));
     }
     for action in &verdict.actions {
@@ -53,6 +47,45 @@ pub(super) fn table(verdict: &Verdict, with_defib: bool) -> String {
     }
     let _ = write!(text, "  {PROBES}\n\n{}: {}", verdict.drill, sentence(verdict, with_defib));
     text
+}
+
+fn of_contention(verdict: &Verdict, with_defib: bool) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    if with_defib {
+        rows.push(("first finding, after the first fault", seconds(verdict.detected_ms)));
+        rows.push(("first action, after the contention ended", verdict.acted_ms.map_or("never".to_owned(), tenths)));
+    }
+    rows.push(("an API server ready, after the contention ended", seconds(verdict.api_ready_ms)));
+    rows.push(("the VIP serves again, after the contention ended", seconds(verdict.restored_ms)));
+    if with_defib && verdict.drill == super::BACK_OFF {
+        rows.push(("  (an API server ready, the cluster alone)", format!("{ALONE_S} when measured")));
+    }
+    rows
+}
+
+fn of_memory(verdict: &Verdict, memory: &Memory, with_defib: bool) -> Vec<(&'static str, String)> {
+    let counts = |counts: &BTreeMap<String, usize>| {
+        counts.iter().map(|(name, count)| format!("{name}: {count}")).collect::<Vec<_>>().join(", ")
+    };
+    let mut rows = vec![
+        ("OOM kills", counts(&memory.kills)),
+        ("changes between Ready and NotReady", counts(&memory.ready_changes)),
+        ("the cluster is well, after the memory was raised", seconds(verdict.restored_ms)),
+    ];
+    if with_defib {
+        rows.extend([
+            ("the incident closed, after the memory was raised", seconds(memory.closed_ms)),
+            ("times that it closed before, and opened again", memory.closed_early.to_string()),
+            ("the right root, after the first kill", memory.root_ms.map_or("never".to_owned(), tenths)),
+            ("most calls to workers in one minute", memory.worker_calls.to_string()),
+            ("advice", memory.advice.clone().unwrap_or_else(|| "none".to_owned())),
+        ]);
+    }
+    rows
+}
+
+fn seconds(ms: Option<u64>) -> String {
+    ms.map_or_else(|| "never".to_owned(), |ms| tenths(ms.cast_signed()))
 }
 
 /// The same for a drill about the lifeline's client.
@@ -94,6 +127,8 @@ pub(super) fn next(program: &Path, config: &Path, here: &Path) -> String {
 
 fn sentence(verdict: &Verdict, with_defib: bool) -> &'static str {
     match (verdict.ok, with_defib) {
+        (true, true) if verdict.memory.is_some() => "defib named the cause, and its advice ended the incident",
+        (true, false) if verdict.memory.is_some() => "more memory ended the outage",
         (true, true) => "service was restored by defib",
         (true, false) => "the cluster restored its service by itself",
         (false, _) if verdict.restored_ms.is_none() => "service was NOT restored in time",
@@ -125,6 +160,7 @@ mod tests {
             actions: vec![Action { action: "a".into(), node: "cp1".into(), outcome: "done".into() }],
             holds: Vec::new(),
             client: None,
+            memory: None,
             violations: Vec::new(),
         };
         let text = table(&verdict, true);

@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use super::DrillError;
 use super::client::Client;
 use super::clock::UnixMs;
-use super::defib::{self, Defib};
+use super::defib::{self, Defib, DefibError};
 use super::judge::Call;
 use super::probe::Probes;
 use super::story::{Story, Voice};
@@ -52,6 +52,15 @@ pub(super) fn lab(story: &Story) -> Result<(Lab, bool), DrillError> {
     Ok((Lab::up(&UpOptions { say: told_to_stderr, ..UpOptions::default() })?, true))
 }
 
+/// A new lab for a drill that needs special options.
+pub(super) fn own_lab(drill: &'static str, with: fn(UpOptions) -> UpOptions, story: &Story) -> Result<Lab, DrillError> {
+    story.say(Voice::Lab, "raises a lab; this takes about a minute");
+    match Lab::up(&with(UpOptions { say: told_to_stderr, ..UpOptions::default() })) {
+        Err(LabError::UpAlready) => Err(DrillError::NeedsOwnLab(drill)),
+        raised => Ok(raised?),
+    }
+}
+
 /// The lab's own client, with an administrator's certificate.
 fn client(layout: &Layout) -> Result<HttpsClient, HttpsError> {
     HttpsClient::new(&layout.certificate("kubernetes-ca"), &layout.certificate("admin"), &layout.key("admin"))
@@ -79,7 +88,8 @@ pub(super) struct Guest {
 
 /// The lab during a drill.
 pub(super) struct Stage<'a> {
-    lab: &'a Lab,
+    /// The lab itself.
+    pub(super) lab: &'a Lab,
     program: Option<PathBuf>,
     defib: Option<Defib>,
     /// Where everything lies.
@@ -196,6 +206,15 @@ impl<'a> Stage<'a> {
         namespace::inside(&self.layout.namespace(Place::Ops), || defib::is_ready(DEFIB_LISTENS.into())).unwrap_or(false)
     }
 
+    /// What `defib status --output json` prints on the ops host; null where that is no JSON.
+    pub(super) fn defib_status(&self) -> Result<serde_json::Value, DrillError> {
+        let program = self.program.as_deref().unwrap_or(Path::new("defib"));
+        let mut command = self.lab.command_in_ops(program)?;
+        command.args(["status", "--output", "json", "--config"]).arg(self.layout.drill_config());
+        let printed = command.output().map_err(|source| DefibError::Start { program: program.to_owned(), source })?;
+        Ok(serde_json::from_slice(&printed.stdout).unwrap_or_default())
+    }
+
     /// The database of the drill's journal.
     pub(super) fn journal(&self) -> PathBuf {
         self.layout.drill_journal().join("journal.sqlite")
@@ -277,7 +296,7 @@ impl<'a> Stage<'a> {
     /// The calls that changed something, or were meant to, on any node since `began`; by time.
     pub(super) fn mutating_calls(&self, began: UnixMs) -> Result<Vec<Call>, DrillError> {
         let mut calls = Vec::new();
-        for node in Node::ALL {
+        for node in self.layout.nodes() {
             let ours = self.lab.call_log(node)?.into_iter().filter(|call| call.mutating && call.at_ms >= began);
             calls.extend(ours.map(|call| Call {
                 at: call.at_ms,

@@ -134,6 +134,7 @@ fn judge(times: Times, before: &Seen, after: &Seen, journal: &Journal, actions: 
         actions,
         holds: judge::holds(journal),
         client: Some(client),
+        memory: None,
         violations,
     }
 }
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     fn journal() -> Journal {
-        let finding = Finding { finding: "vip-lost".to_owned(), change: Change::Raised };
+        let finding = Finding::raised("vip-lost", "");
         let records = vec![
             (3_000, Record::Finding(finding)),
             (3_000, Record::Route(Route { direct: true })),

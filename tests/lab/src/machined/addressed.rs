@@ -1,8 +1,8 @@
 //! Whom a call is for: the metadata `node` and `nodes`, by which a control plane's Talos passes calls on to others.
 //!
 //! With `nodes` (what `talosctl -n` sends) the answer carries the name that was asked for, and a failure comes inside
-//! an OK reply; with `node`, or with neither, it is the machine's own word. Left out: passing on. A call for another
-//! machine is refused here, as a worker refuses it.
+//! an OK reply; with `node`, or with neither, it is the machine's own word. A control plane passes a call for
+//! another machine on before it comes here (`apid`). A worker refuses it.
 
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
@@ -24,7 +24,7 @@ pub(super) enum Told {
 /// How a call wants its answer, or why it gets none.
 pub(super) fn whom(node: Node, metadata: &MetadataMap) -> Result<Told, Status> {
     let named = |key| metadata.get_all(key).iter().map(|value| value.to_str().unwrap_or_default()).collect::<Vec<_>>();
-    let own = |name: &&str| *name == node.name() || *name == node.address().to_string();
+    let own = |name: &&str| is_called(node, name);
     match (named("nodes").as_slice(), named("node").as_slice()) {
         ([], []) => Ok(Told::Plainly),
         (_, [_, _, ..]) => Err(Status::invalid_argument("node metadata must be single-valued")),
@@ -32,6 +32,11 @@ pub(super) fn whom(node: Node, metadata: &MetadataMap) -> Result<Told, Status> {
         ([name], _) if own(name) => Ok(Told::Under((*name).to_owned())),
         _ => Err(Status::permission_denied("no request forwarding")),
     }
+}
+
+/// Whether this is a node's name or its address.
+pub(super) fn is_called(node: Node, name: &str) -> bool {
+    name == node.name() || name == node.address().to_string()
 }
 
 /// Refuses a call for several where Talos knows no way to tell several answers.
@@ -71,7 +76,8 @@ impl Told {
     }
 }
 
-fn failed(name: &str, status: &Status) -> wire::Metadata {
+/// How a failure of the machine `name` is told inside an OK reply.
+pub(super) fn failed(name: &str, status: &Status) -> wire::Metadata {
     let code = i32::from(status.code());
     wire::Metadata {
         hostname: name.to_owned(),
@@ -82,7 +88,7 @@ fn failed(name: &str, status: &Status) -> wire::Metadata {
 
 /// Adds metadata to the one message of a reply, by its bytes, as Talos's apid does: field 1 of a reply holds the
 /// messages, field 1 of a message the metadata.
-fn with_metadata(reply: &[u8], name: &str) -> Option<Vec<u8>> {
+pub(super) fn with_metadata(reply: &[u8], name: &str) -> Option<Vec<u8>> {
     let mut message = reply;
     decode_key(&mut message).ok().filter(|(field, _)| *field == 1)?;
     decode_varint(&mut message).ok()?;

@@ -29,6 +29,9 @@ pub struct CallRecord {
     pub role: String,
     /// The caller's address and port.
     pub peer: String,
+    /// The control plane that passed the call on; none for a direct call. `role` is then that of the first caller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub through: Option<String>,
     /// `OK`, or the gRPC code and message.
     pub answer: String,
     /// Whether the call may change something.

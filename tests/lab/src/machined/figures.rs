@@ -27,7 +27,8 @@ pub(super) struct Figures {
     name: String,
     clock: PathBuf,
     settled: PathBuf,
-    booted: SystemTime,
+    /// When this machined started.
+    pub(super) booted: SystemTime,
     /// What the cgroup had used before this boot: it outlives its machine's.
     before: usage::Time,
 }

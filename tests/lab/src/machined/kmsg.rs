@@ -1,9 +1,9 @@
 //! The kernel's log in Talos's words: `FACILITY: PRIORITY: [TIME]: MESSAGE`, a record a message, whole: with the
 //! newline at its end and the lines that continue it (` SUBSYSTEM=net`).
 //!
-//! It is the whole machine's, and so the same on every node: a kernel keeps one log for all namespaces. Read from
-//! `/dev/kmsg`, whose records are `PRIORITY,NUMBER,MICROSECONDS,FLAGS;MESSAGE`, each by one read; when there is no
-//! more, the read would block.
+//! A kernel keeps one log for all namespaces, so it is the same on every node, but for the reports of the OOM killer: a
+//! node has only those about its own processes, since its boot. Read from `/dev/kmsg`, whose records are
+//! `PRIORITY,NUMBER,MICROSECONDS,FLAGS;MESSAGE`, each by one read; when there is no more, the read would block.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, SeekFrom};
@@ -11,6 +11,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::time::{Duration, SystemTime};
 
 use nix::fcntl::OFlag;
+
+use crate::layout::{Node, cgroup};
 
 /// As syslog names them, by their numbers.
 const FACILITIES: [&str; 19] = [
@@ -23,17 +25,79 @@ const RECORD_BYTES: usize = 8 * 1024;
 /// So many records are read at most; a ring holds fewer.
 const RECORDS_MAX: usize = 100_000;
 
-/// The log, from its oldest record on, or from its end on.
-pub(super) fn open(at_end: bool) -> std::io::Result<File> {
-    let mut log = OpenOptions::new().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open("/dev/kmsg")?;
-    if at_end {
-        log.seek(SeekFrom::End(0))?;
-    }
-    Ok(log)
+/// A report of the OOM killer is written within milliseconds. One that has no end after this time killed nobody.
+const REPORT_WITHIN: Duration = Duration::from_secs(5);
+
+/// The log of one node.
+pub(crate) struct Log {
+    file: File,
+    sieve: Sieve,
 }
 
-/// Every record that was not read yet, the oldest first.
-pub(super) fn records(mut log: &File) -> std::io::Result<Vec<Vec<u8>>> {
+impl Log {
+    /// From its oldest record on, or from its end on.
+    pub(crate) fn open(node: Node, booted: SystemTime, at_end: bool) -> std::io::Result<Self> {
+        let mut file = OpenOptions::new().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open("/dev/kmsg")?;
+        if at_end {
+            file.seek(SeekFrom::End(0))?;
+        }
+        Ok(Self { file, sieve: Sieve::new(&cgroup(node, None), booted) })
+    }
+
+    /// Every record that was not read yet, the oldest first. A report of the OOM killer comes when it is complete.
+    pub(crate) fn records(&mut self) -> std::io::Result<Vec<Vec<u8>>> {
+        Ok(records(&self.file)?.into_iter().flat_map(|record| self.sieve.pass(record)).collect())
+    }
+}
+
+/// The time and the message of a record.
+pub(crate) fn parts(record: &str) -> Option<(SystemTime, &str)> {
+    let (time, message) = record.split_once('[')?.1.split_once("]: ")?;
+    Some((humantime::parse_rfc3339(time).ok()?, message))
+}
+
+/// Takes out the OOM killer's reports about other machines. A report names its cgroup only near its end, so it is held
+/// back until then.
+struct Sieve {
+    /// What the cgroup of each of the machine's processes has in its path.
+    own: String,
+    booted: SystemTime,
+    /// When the report that is being read began, and its records.
+    report: Option<(SystemTime, Vec<Vec<u8>>)>,
+    /// Whether the latest report is about this machine.
+    ours: bool,
+}
+
+impl Sieve {
+    fn new(cgroup: &str, booted: SystemTime) -> Self {
+        Self { own: format!("/{cgroup}/"), booted, report: None, ours: false }
+    }
+
+    /// The records that are due after this one.
+    fn pass(&mut self, record: Vec<u8>) -> Vec<Vec<u8>> {
+        let text = String::from_utf8_lossy(&record).into_owned();
+        let Some((at, message)) = parts(&text) else { return vec![record] };
+        self.report.take_if(|(began, _)| *began + REPORT_WITHIN < at);
+        if message.contains(" invoked oom-killer: ") {
+            (self.report, self.ours) = (Some((at, Vec::new())), false);
+        } else if message.starts_with("oom-kill:") {
+            self.ours = at >= self.booted && message.contains(&self.own);
+            self.report.get_or_insert((at, Vec::new()));
+        } else if message.contains("Killed process ") {
+            // Of a storm of kills the kernel writes only this line. Nothing says whose it is.
+            self.ours &= self.report.is_some();
+            let report = self.report.take().into_iter().flat_map(|(_, records)| records);
+            return report.chain([record]).filter(|_| self.ours).collect();
+        } else if message.starts_with("oom_reaper: ") && !self.ours {
+            return Vec::new();
+        }
+        let Some((_, report)) = &mut self.report else { return vec![record] };
+        report.push(record);
+        Vec::new()
+    }
+}
+
+fn records(mut log: &File) -> std::io::Result<Vec<Vec<u8>>> {
     let uptime = std::fs::read_to_string("/proc/uptime")?;
     let up_s: f64 = uptime.split_whitespace().next().and_then(|word| word.parse().ok()).unwrap_or(0.0);
     let booted = SystemTime::now() - Duration::try_from_secs_f64(up_s).unwrap_or_default();
@@ -94,6 +158,23 @@ mod tests {
 
     fn said(record: &str, booted: SystemTime) -> Option<String> {
         told(record.as_bytes(), booted).map(|told| String::from_utf8(told).unwrap())
+    }
+
+    #[test]
+    fn a_node_has_the_kills_of_its_own_processes_since_its_boot() {
+        let line = |second: u32, text: &str| format!("kern: warning: [1970-01-01T00:00:{second:02}.5Z]: {text}\n");
+        let report = |second, node: &str| {
+            let place = format!("oom-kill:constraint=CONSTRAINT_MEMCG,task_memcg=/lab/pve1/{node}/etcd,task=etcd");
+            let killed = "Memory cgroup out of memory: Killed process 7 (etcd) total-vm:1kB";
+            ["etcd invoked oom-killer: order=0", "Tasks state", &place, killed].map(|text| line(second, text)).to_vec()
+        };
+        let (alone, other) = (vec![report(21, "cp1").remove(3)], vec![line(40, "br0: port 1(ops) entered")]);
+        let endless = report(30, "cp1")[..2].to_vec();
+        let log = [report(5, "cp1"), report(15, "cp10"), report(20, "cp1"), alone, endless, other.clone()].concat();
+        let mut sieve = Sieve::new("lab/pve1/cp1", SystemTime::UNIX_EPOCH + Duration::from_secs(10));
+        let passed = log.into_iter().flat_map(|record| sieve.pass(record.into_bytes()));
+        let passed: Vec<_> = passed.map(|record| String::from_utf8(record).unwrap()).collect();
+        assert_eq!(passed, [report(20, "cp1"), other].concat());
     }
 
     #[test]

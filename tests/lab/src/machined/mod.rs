@@ -6,13 +6,14 @@
 //! that defib does not use yet.
 
 mod addressed;
+mod apid;
 mod calls;
 mod cri;
 pub(crate) mod etcd;
 mod figures;
 mod follow;
 mod health;
-mod kmsg;
+pub(crate) mod kmsg;
 mod logs;
 mod resources;
 mod roles;
@@ -137,6 +138,7 @@ pub fn run(node: Node, program: &Path) -> Result<(), MachinedError> {
         let layout = Layout::default();
         let listener = TcpListener::bind((node.address(), TALOS_PORT)).await.map_err(listen)?;
         let acceptor = acceptor(&layout, node)?;
+        let others = apid::Others::of(&layout, node)?;
         let etcd = etcd::Etcd::of(&layout, node).map_err(MachinedError::Etcd)?;
         let path = layout.call_log(node);
         let calls = calls::CallLog::open(&path).map_err(|e| MachinedError::File { path, source: e.into() })?;
@@ -147,9 +149,9 @@ pub fn run(node: Node, program: &Path) -> Result<(), MachinedError> {
         let (accepted, connections) = mpsc::channel(CONNECTIONS_WAITING);
         tokio::spawn(accept(listener, acceptor, accepted));
         tonic::transport::Server::builder()
-            .add_service(MachineServiceServer::new(machined.clone()))
-            .add_service(StateServer::new(machined.clone()))
-            .add_service(TimeServiceServer::new(machined))
+            .add_service(others.before(MachineServiceServer::new(machined.clone())))
+            .add_service(others.before(StateServer::new(machined.clone())))
+            .add_service(others.before(TimeServiceServer::new(machined)))
             .serve_with_incoming(ReceiverStream::new(connections))
             .await
             .map_err(MachinedError::Serve)
@@ -187,6 +189,9 @@ fn parts(layout: &Layout, node: Node, program: &Path, etcd: &etcd::Etcd) -> Vec<
     kubelet.after = Some(cri.clone());
     kubelet.first = Some(node::containerd::import_command(layout, node));
 
+    if node.is_worker() {
+        return vec![cri, Service::new("kubelet", kubelet)];
+    }
     let health = Health::Etcd(etcd.clone());
     let mut member = plan(Part::Etcd, node::etcd::command(layout, node), Runner::Container, health);
     if join::is_due(layout, node) {
@@ -198,11 +203,7 @@ fn parts(layout: &Layout, node: Node, program: &Path, etcd: &etcd::Etcd) -> Vec<
 
 fn acceptor(layout: &Layout, node: Node) -> Result<TlsAcceptor, MachinedError> {
     let name = format!("machined-{node}");
-    let mut roots = RootCertStore::empty();
-    let authority = layout.certificate("talos-ca");
-    for certificate in certificates(&authority)? {
-        roots.add(certificate).map_err(|e| MachinedError::File { path: authority.clone(), source: e.into() })?;
-    }
+    let roots = roots(layout)?;
     let tls = |e: rustls::Error| MachinedError::Tls(e.into());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
@@ -217,6 +218,15 @@ fn acceptor(layout: &Layout, node: Node) -> Result<TlsAcceptor, MachinedError> {
         .map_err(tls)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
+}
+
+fn roots(layout: &Layout) -> Result<RootCertStore, MachinedError> {
+    let mut roots = RootCertStore::empty();
+    let authority = layout.certificate("talos-ca");
+    for certificate in certificates(&authority)? {
+        roots.add(certificate).map_err(|e| MachinedError::File { path: authority.clone(), source: e.into() })?;
+    }
+    Ok(roots)
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, MachinedError> {

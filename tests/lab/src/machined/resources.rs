@@ -97,7 +97,7 @@ impl Resources {
         }
         let GetRequest { namespace, r#type: kind, id } = asked;
         let missing = || Status::not_found(format!("resource {kind}({namespace}/{id}@undefined) doesn't exist"));
-        if namespace == "etcd" {
+        if namespace == "etcd" && !self.node.is_worker() {
             self.learn_member().await;
         }
         self.all(&namespace, &kind).remove(&id).ok_or_else(missing)

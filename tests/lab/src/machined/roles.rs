@@ -1,7 +1,7 @@
 //! Who may call what: roles from the Organization of the caller's certificate, as Talos has them.
 //!
 //! The certificate has been verified by TLS before it is looked at here; what is read is its subject, by the few rules
-//! of DER that this takes. Left out: roles for impersonation.
+//! of DER that this takes.
 
 /// May read and change services.
 const OPERATOR: &str = "os:operator";

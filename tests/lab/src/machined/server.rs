@@ -24,7 +24,7 @@ use super::services::{Refusal, Services, Stage};
 use super::supervise::{Event, Service};
 use super::wire::machine_service_server::MachineService;
 use super::wire::time::time_service_server::TimeService;
-use super::{Caller, cri, kmsg, logs, roles, wire};
+use super::{Caller, apid, cri, kmsg, logs, roles, wire};
 use crate::layout::{Layout, Node, Part};
 use crate::power;
 
@@ -94,7 +94,8 @@ impl Machined {
         T: Send + 'static,
         W: Future<Output = Result<T, Status>> + Send + 'static,
     {
-        let caller = request.extensions().get::<Caller>().cloned().unwrap_or_default();
+        let mut caller = request.extensions().get::<Caller>().cloned().unwrap_or_default();
+        let through = apid::passed_on(&mut caller, request.metadata());
         let mut call = CallRecord {
             at_ms: now_ms(),
             node: self.node.to_string(),
@@ -102,12 +103,14 @@ impl Machined {
             argument: argument.to_owned(),
             role: caller.roles.join(","),
             peer: caller.peer,
+            through,
             answer: String::new(),
             mutating: roles::is_mutating(rpc),
         };
         let whom = addressed::whom(self.node, request.metadata());
         let elsewhere = whom.clone().err();
         let may = roles::may(&caller.roles, rpc);
+        let lacks_etcd = self.node.is_worker() && rpc.starts_with("Etcd");
         let calls = Arc::clone(&self.calls);
         // Dropped with this very future, when the caller goes away or its deadline passes.
         let (waits, gone) = oneshot::channel::<Infallible>();
@@ -115,6 +118,7 @@ impl Machined {
             let result = match elsewhere {
                 Some(refusal) => Err(refusal),
                 None if !may => Err(Status::permission_denied("not authorized")),
+                None if lacks_etcd => Err(Status::unimplemented("etcd is only available on control plane nodes")),
                 None => tokio::select! {
                     biased;
                     result = work => result,
@@ -326,13 +330,13 @@ impl MachineService for Machined {
     type DmesgStream = Pieces;
 
     async fn dmesg(&self, request: Request<wire::DmesgRequest>) -> Answer<Self::DmesgStream> {
-        let asked = *request.get_ref();
+        let (asked, node, booted) = (*request.get_ref(), self.node, self.figures.booted);
         let work = async move {
             let unread = |e| Status::unknown(format!("error opening /dev/kmsg reader: {e}"));
-            let log = kmsg::open(asked.tail).map_err(unread)?;
-            let read = tokio::task::spawn_blocking(move || (kmsg::records(&log), log)).await;
-            let (records, log) = read.map_err(|e| Status::internal(e.to_string()))?;
-            let more = move || kmsg::records(&log).unwrap_or_default();
+            let mut log = kmsg::Log::open(node, booted, asked.tail).map_err(unread)?;
+            let read = tokio::task::spawn_blocking(move || (log.records(), log)).await;
+            let (records, mut log) = read.map_err(|e| Status::internal(e.to_string()))?;
+            let more = move || log.records().unwrap_or_default();
             Ok((records.map_err(unread)?, asked.follow.then(|| Box::new(more) as _)))
         };
         self.answer_in_pieces(&request, "Dmesg", "", work).await

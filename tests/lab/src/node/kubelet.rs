@@ -1,8 +1,12 @@
 //! The kubelet of a node: static pods from a folder, cgroups below the node's own, eviction out of the way; its log is
 //! JSON, as on Talos.
 
+use std::net::Ipv4Addr;
+
 use super::{FilesError, kubeconfig, put};
-use crate::layout::{API_PORT, Layout, Node, cgroup};
+use crate::lab::UpOptions;
+use crate::layout::{API_PORT, Layout, Node, VIP, cgroup};
+use crate::workers::REPORTS_EVERY_S;
 
 /// Its command line, the program first.
 pub(crate) fn command(layout: &Layout, node: Node) -> Vec<String> {
@@ -18,14 +22,13 @@ pub(crate) fn command(layout: &Layout, node: Node) -> Vec<String> {
     ]
 }
 
-pub(super) fn write(layout: &Layout, node: Node, back_off_cap_s: Option<u64>) -> Result<(), FilesError> {
+pub(super) fn write(layout: &Layout, node: Node, options: &UpOptions) -> Result<(), FilesError> {
     let folder = layout.node(node);
-    let server = format!("https://127.0.0.1:{API_PORT}");
+    let server = format!("https://{}:{API_PORT}", if node.is_worker() { VIP } else { Ipv4Addr::LOCALHOST });
     put(&folder.join("kubelet.conf"), &kubeconfig(layout, &server, &format!("kubelet-{node}")))?;
-    let text = format!(
+    let mut text = format!(
         "apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
-staticPodPath: {folder}/manifests
 podLogsDir: {folder}/pods
 volumePluginDir: {folder}/volume-plugins
 containerRuntimeEndpoint: unix://{socket}
@@ -48,8 +51,21 @@ authorization: {{ mode: AlwaysAllow }}
         cgroup = cgroup(node, None),
         address = node.address(),
     );
+    if node.is_worker() {
+        // A kubelet protects itself from the OOM killer only where the machine grants CAP_SYS_RESOURCE. With 0 the
+        // kernel chooses in the same way on every machine.
+        text += "oomScoreAdj: 0\n";
+    } else {
+        text += &format!("staticPodPath: {}/manifests\n", folder.display());
+    }
+    if options.workers {
+        // A kubelet renews its lease after a quarter of its duration.
+        let lease_s = 4 * REPORTS_EVERY_S;
+        text += &format!("nodeLeaseDurationSeconds: {lease_s}\nnodeStatusUpdateFrequency: {REPORTS_EVERY_S}s\n");
+        text += "nodeStatusReportFrequency: 5m\n";
+    }
     // On by default since Kubernetes 1.35.
-    let cap = back_off_cap_s.map_or_else(String::new, |cap| {
+    let cap = options.back_off_cap_s.map_or_else(String::new, |cap| {
         format!("featureGates: {{ KubeletCrashLoopBackOffMax: true }}\ncrashLoopBackOff: {{ maxContainerRestartPeriod: {cap}s }}\n")
     });
     put(&folder.join("kubelet.yaml"), &(text + &cap))

@@ -11,6 +11,7 @@ pub(crate) mod pods;
 
 use std::path::{Path, PathBuf};
 
+use crate::lab::UpOptions;
 use crate::layout::{Layout, Node};
 
 /// Why a node's files are not there.
@@ -23,12 +24,11 @@ pub struct FilesError {
     pub source: std::io::Error,
 }
 
-/// Writes everything that a node's parts read. `cni` is the folder of the system's CNI plugins; `back_off_cap_s` the
-/// longest that the kubelet waits before it starts a container again.
-pub(crate) fn write(layout: &Layout, node: Node, cni: &Path, back_off_cap_s: Option<u64>) -> Result<(), FilesError> {
+/// Writes everything that a node's parts read. `cni` is the folder of the system's CNI plugins.
+pub(crate) fn write(layout: &Layout, node: Node, cni: &Path, options: &UpOptions) -> Result<(), FilesError> {
     containerd::write(layout, node, cni)?;
-    kubelet::write(layout, node, back_off_cap_s)?;
-    pods::write(layout, node)
+    kubelet::write(layout, node, options)?;
+    if node.is_worker() { Ok(()) } else { pods::write(layout, node, options) }
 }
 
 /// Writes a file and the folders above it.

@@ -6,15 +6,21 @@
 use std::path::PathBuf;
 
 use super::{FilesError, kubeconfig, put};
+use crate::lab::UpOptions;
 use crate::layout::{API_PORT, ETCD_PORT, Layout, Node};
+use crate::workers::GRACE_S;
 
-pub(super) fn write(layout: &Layout, node: Node) -> Result<(), FilesError> {
+pub(super) fn write(layout: &Layout, node: Node, options: &UpOptions) -> Result<(), FilesError> {
     let manager = layout.node(node).join("controller-manager.conf");
     let server = format!("https://127.0.0.1:{API_PORT}");
     put(&manager, &kubeconfig(layout, &server, "controller-manager"))?;
     let apiserver = Pod { name: "kube-apiserver", arguments: apiserver(layout, node), files: vec![layout.pki()] };
     let files = vec![layout.pki(), manager.clone()];
-    let manager = Pod { name: "kube-controller-manager", arguments: controller_manager(layout, manager), files };
+    let mut arguments = controller_manager(layout, manager);
+    if options.workers {
+        arguments.extend([format!("--node-monitor-grace-period={GRACE_S}s"), "--node-monitor-period=1s".to_owned()]);
+    }
+    let manager = Pod { name: "kube-controller-manager", arguments, files };
     for pod in [apiserver, manager] {
         put(&layout.node(node).join("manifests").join(format!("{}.yaml", pod.name)), &pod.manifest(layout))?;
     }

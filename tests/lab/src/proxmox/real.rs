@@ -18,7 +18,7 @@ use super::estate::{Estate, EstateFile, Guest, RUNNING, Reach, STOPPED};
 use super::neighbour::{Work, nuisance_cgroup};
 use crate::fault::Fault;
 use crate::lab::{LOOK_AGAIN, Lab, LabError};
-use crate::layout::{Host, Node, PROXMOX_PORT, Place, host_cgroup};
+use crate::layout::{Host, PROXMOX_PORT, Place, host_cgroup};
 use crate::system::network::{self, NetworkError};
 use crate::system::process::leave_running;
 use crate::system::{namespace, throttle};
@@ -42,7 +42,7 @@ pub(crate) fn raise(lab: &Lab) -> Result<(), LabError> {
     for (id, guest) in &estate.guests {
         cgroups.create(&guest_cgroup(*id))?;
         weigh(lab, *id, guest)?;
-        if Node::of_vm(*id).is_none() && guest.is_on() {
+        if lab.layout().nodes().all(|node| node.vm() != *id) && guest.is_on() {
             start(lab, *id, Work::Idle)?;
         }
     }
@@ -167,7 +167,7 @@ impl Turn {
 }
 
 fn turn(lab: &Lab, id: u64, turn: Turn) -> Result<(), LabError> {
-    if let Some(node) = Node::of_vm(id) {
+    if let Some(node) = lab.layout().nodes().find(|node| node.vm() == id) {
         return match turn {
             Turn::On => lab.power_on(node),
             Turn::Off => lab.power_off(node),

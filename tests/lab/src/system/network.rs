@@ -22,7 +22,8 @@ pub enum NetworkError {
 
 /// Makes every namespace and connects it.
 pub(crate) fn build(layout: &Layout) -> Result<(), NetworkError> {
-    for place in Place::ALL {
+    let places = || Place::ALL.into_iter().chain(layout.workers().map(Place::Node));
+    for place in places() {
         namespace::create(&layout.namespace(place))?;
     }
     let bridge = layout.namespace(Place::Bridge);
@@ -33,7 +34,7 @@ pub(crate) fn build(layout: &Layout) -> Result<(), NetworkError> {
         ip(&["address", "add", &gateway, "dev", BRIDGE])?;
         ip(&["link", "set", BRIDGE, "up"])
     })??;
-    for place in Place::ALL.into_iter().filter(|place| *place != Place::Bridge) {
+    for place in places().filter(|place| *place != Place::Bridge) {
         let peer = layout.namespace(place);
         let peer_file = peer.to_string_lossy().into_owned();
         let port = place.name();

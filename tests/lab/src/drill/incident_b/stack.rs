@@ -1,0 +1,160 @@
+//! The monitoring stack that takes the memory.
+//!
+//! Its objects are real, but no scheduler runs their pods, so the lab plays them. The operator writes large custom
+//! resources and lists them, and the API server that it talks to keeps them all decoded in its watch cache. The log
+//! collectors are processes on a worker that only hold memory.
+
+use std::process::{Child, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::api::{Api, ApiError};
+use crate::layout::{Node, Place};
+use crate::{Lab, LabError};
+
+const NAMESPACE: &str = "monitoring";
+const GROUP: &str = "monitoring.lab.invalid";
+/// The rules in one object: 300 kB of JSON, and about 10 MiB in an API server.
+const RULES: usize = 6_000;
+/// The most objects that are written, far more than a kill needs. etcd's quota has room for them.
+const OBJECTS_MAX: usize = 150;
+/// Between two rounds of the operator, while it writes and afterwards.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(2));
+/// What one log collector holds, in MiB. It is smaller than a kubelet, so the kernel kills the kubelet.
+const COLLECTOR_MIB: usize = 8;
+/// The name of a collector's process.
+const COLLECTOR: &str = "log-collector";
+
+/// Creates the namespace, the workloads and the definition of the rules.
+pub(super) fn install(api: &Api) -> Result<(), ApiError> {
+    api.create("/api/v1/namespaces", &json!({ "metadata": { "name": NAMESPACE } }))?;
+    for (kind, name) in [("deployments", "metrics-operator"), ("daemonsets", COLLECTOR)] {
+        let labels = json!({ "app": name });
+        let pod = json!({ "containers": [{ "name": name, "image": format!("docker.io/lab/{name}:1") }] });
+        let template = json!({ "metadata": { "labels": labels }, "spec": pod });
+        let spec = json!({ "selector": { "matchLabels": labels }, "template": template });
+        let path = format!("/apis/apps/v1/namespaces/{NAMESPACE}/{kind}");
+        api.create(&path, &json!({ "metadata": { "name": name }, "spec": spec }))?;
+    }
+    let schema = json!({ "openAPIV3Schema": { "type": "object", "x-kubernetes-preserve-unknown-fields": true } });
+    let definition = json!({
+        "metadata": { "name": format!("alertrules.{GROUP}") },
+        "spec": {
+            "group": GROUP,
+            "scope": "Namespaced",
+            "names": { "plural": "alertrules", "kind": "AlertRule" },
+            "versions": [{ "name": "v1", "served": true, "storage": true, "schema": schema }],
+        },
+    });
+    api.create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition)
+}
+
+/// The stack's operator.
+#[derive(Default)]
+pub(super) struct Operator {
+    complete: AtomicBool,
+    ended: AtomicBool,
+}
+
+impl Operator {
+    /// Lists its rules and adds more, until [`Operator::end`]. It tries again whatever fails, as an operator does.
+    pub(super) fn run(&self, api: &Api) {
+        let path = format!("/apis/{GROUP}/v1/namespaces/{NAMESPACE}/alertrules");
+        let rules = vec![r#"{"alert":"Down","expr":"up<1","labels":{"team":"a"}}"#; RULES].join(",");
+        let mut written = 0;
+        while !self.ended.load(Ordering::Relaxed) {
+            let writes = || !self.complete.load(Ordering::Relaxed) && written < OBJECTS_MAX;
+            let pause = if writes() { PAUSES.0 } else { PAUSES.1 };
+            // One object is enough to make the API server read them all.
+            if api.get(&format!("{path}?limit=1")).is_ok()
+                && writes()
+                && api.create(&path, &object(written, &rules)).is_ok()
+            {
+                written += 1;
+            }
+            std::thread::sleep(pause);
+        }
+    }
+
+    /// It adds no more rules. Those that it has stay in use.
+    pub(super) fn complete(&self) {
+        self.complete.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn end(&self) {
+        self.ended.store(true, Ordering::Relaxed);
+    }
+}
+
+fn object(number: usize, rules: &str) -> String {
+    let head = format!(r#""apiVersion":"{GROUP}/v1","kind":"AlertRule","metadata":{{"name":"rules-{number}"}}"#);
+    format!(r#"{{{head},"spec":{{"rules":[{rules}]}}}}"#)
+}
+
+/// The log collectors on one worker. They end when this is dropped.
+pub(super) struct Collectors {
+    node: Node,
+    running: Vec<Child>,
+    /// The most that ever ran together.
+    most: usize,
+}
+
+impl Collectors {
+    pub(super) fn on(lab: &Lab, node: Node) -> Result<Self, LabError> {
+        // The kernel names a process after the link that started it.
+        let link = lab.layout().program(COLLECTOR);
+        std::os::unix::fs::symlink(lab.program_file(), &link)
+            .map_err(|source| LabError::File { path: link, source })?;
+        Ok(Self { node, running: Vec::new(), most: 0 })
+    }
+
+    /// Starts one more.
+    pub(super) fn add(&mut self, lab: &Lab) -> Result<(), LabError> {
+        self.running.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+        let link = lab.layout().program(COLLECTOR);
+        let mut command = std::process::Command::new(lab.program_file());
+        command.args(["exec", Place::Node(self.node).name(), "--"]).arg(&link).arg("collector");
+        let child = command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn();
+        self.running.push(child.map_err(|source| LabError::File { path: link, source })?);
+        self.most = self.most.max(self.running.len());
+        Ok(())
+    }
+
+    /// Starts one more, unless as many run as ever ran together.
+    pub(super) fn fill(&mut self, lab: &Lab) -> Result<(), LabError> {
+        if self.running.len() < self.most { self.add(lab) } else { Ok(()) }
+    }
+
+    /// Whether a burst has begun and was not ended.
+    pub(super) fn run(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    /// Ends them all.
+    pub(super) fn end(&mut self) {
+        for mut child in self.running.drain(..) {
+            // The kernel may have killed it already.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+}
+
+impl Drop for Collectors {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+/// Becomes a log collector: holds memory until stdin is closed.
+pub fn collect() -> std::io::Result<()> {
+    // The kernel then takes a kubelet first, and a collector before the simulated Talos.
+    std::fs::write("/proc/self/oom_score_adj", "100")?;
+    // Written, so that the kernel has to give it.
+    let held = std::hint::black_box(vec![1_u8; COLLECTOR_MIB << 20]);
+    std::io::copy(&mut std::io::stdin(), &mut std::io::sink())?;
+    drop(std::hint::black_box(held));
+    Ok(())
+}
