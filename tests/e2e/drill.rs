@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use defib_lab::layout::NAMED;
+
 use crate::support::Stage;
 
 /// Issue-level goals, with room for a machine that does other things beside.
@@ -79,6 +81,19 @@ pub(crate) fn incident_a(_: &Stage) {
     assert!(verdict["api_ready_ms"].as_i64().is_some_and(|ms| ms <= READY_WITHIN_MS), "{verdict:#}");
 }
 
+/// The outage of 2025-04: the kernel kills an API server and a worker's kubelet, nodes flap, and more memory ends it.
+pub(crate) fn incident_b(_: &Stage) {
+    // It starts a lab with workers, beside the one that is up.
+    let lab = format!("{}b", std::env::var(NAMED).unwrap_or_default());
+    let (verdict, story) = judged(drill("incident-b").env(NAMED, &lab));
+    assert!(verdict["ok"] == true, "{verdict:#}\n{story}");
+    assert_eq!((&verdict["actions"], &verdict["violations"]), (&serde_json::json!([]), &serde_json::json!([])));
+    let memory = &verdict["memory"];
+    assert!(memory["kills"]["kubelet on worker1"].is_u64(), "{verdict:#}");
+    assert!(memory["ready_changes"]["worker1"].as_u64().is_some_and(|changes| changes >= 4), "{verdict:#}");
+    assert_eq!(crate::teardown::remains(&lab), Vec::<String>::new());
+}
+
 pub(crate) fn vip_lost(_: &Stage) {
     let (verdict, story) = played("vip-lost", &[]);
     assert!(verdict["ok"] == true, "{verdict:#}\n{story}");
@@ -89,12 +104,18 @@ pub(crate) fn vip_lost(_: &Stage) {
 }
 
 /// The verdict of a drill, and its story.
-fn played(drill: &str, more: &[&str]) -> (serde_json::Value, String) {
-    let output = Command::new(defib_lab::program().unwrap())
-        .args(["drill", drill, "--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")])
-        .args(more)
-        .output()
-        .unwrap();
+fn played(name: &str, more: &[&str]) -> (serde_json::Value, String) {
+    judged(drill(name).args(more))
+}
+
+fn drill(name: &str) -> Command {
+    let mut command = Command::new(defib_lab::program().unwrap());
+    command.args(["drill", name, "--output", "json", "--defib", env!("CARGO_BIN_EXE_defib")]);
+    command
+}
+
+fn judged(drill: &mut Command) -> (serde_json::Value, String) {
+    let output = drill.output().unwrap();
     let story = String::from_utf8_lossy(&output.stderr).into_owned();
     let verdict: serde_json::Value = serde_json::from_slice(&output.stdout)
         .unwrap_or_else(|error| panic!("{error}: {}\n{story}", String::from_utf8_lossy(&output.stdout)));

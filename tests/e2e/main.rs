@@ -103,6 +103,7 @@ const ALONE: &[Case] = &[
     ("drill::back_off", drill::back_off),
     ("drill::host_starved", drill::host_starved),
     ("drill::incident_a", drill::incident_a),
+    ("drill::incident_b", drill::incident_b),
     ("starved::without_processor_time_it_accuses_nobody", starved::accuses_nobody),
 ];
 

@@ -1,8 +1,9 @@
 //! One drill many times, with defib and without: a line for each run as it ends, and a summary of them all.
 //!
-//! The runs share one lab, healed between them, unless the drill needs one of its own. A run passes when its drill's own judge says so; one that has no
-//! verdict does not pass, and the next one follows all the same. They may be made in parts: a later part is added to
-//! what a folder holds (`summary`). Left out: telling the stories, which are kept in files.
+//! The runs share one lab, healed between them, unless the drill needs one of its own. A run passes when its drill's
+//! own judge says so; one that has no verdict does not pass, and the next one follows all the same. They may be made in
+//! parts: a later part is added to what a folder holds (`summary`). Left out: telling the stories, which are kept in
+//! files.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
