@@ -78,7 +78,11 @@ fn incident_b_is_diagnosed_and_left_to_a_person_within_the_limits() {
     assert_eq!(verdict["roots"][0]["finding"], "machine-memory-short", "{verdict:#}");
     let now = verdict["now"]["sentence"].as_str().unwrap();
     assert!(now.starts_with("People can use the cluster. There were ") && now.contains(" outages "), "{verdict:#}");
-    assert!(verdict["actions"].as_array().unwrap().len() <= 4, "the limit of a cluster: {verdict:#}");
+    assert_eq!(verdict["actions"], serde_json::json!([]), "no restart helps a machine that is too small");
+    let advice = verdict["prevention"].as_str().unwrap();
+    assert!(advice.starts_with("Give cp1 more memory, 3 GiB → 5 GiB: API server 1.5, etcd 0.4, "), "{advice}");
+    assert!(advice.contains("On pve1: `qm set 101 --memory 5120`"), "{advice}");
+    assert!(!verdict["open"].to_string().contains("oom-killed"), "more memory ends the kills: {verdict:#}");
     let holds: u64 = verdict["holds"].as_object().unwrap().values().filter_map(Value::as_u64).sum();
     assert!(holds > 5, "{verdict:#}");
     let lines = told["lines"].as_array().unwrap().iter().filter_map(|line| line["text"].as_str());

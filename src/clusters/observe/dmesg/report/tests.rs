@@ -8,39 +8,16 @@ use super::*;
 const MIB: u64 = 1 << 20;
 
 /// Linux 6.11, the whole machine. From public notes on the OOM killer, without the stack trace and the zones.
-const MACHINE: &str = "\
-stress-ng-vm invoked oom-killer: gfp_mask=0x440dc0(GFP_KERNEL_ACCOUNT|__GFP_COMP|__GFP_ZERO), order=0, oom_score_adj=1000
-8810 total pagecache pages
-2097022 pages RAM
-0 pages HighMem/MovableOnly
-67366 pages reserved
-0 pages cma reserved
-Tasks state (memory values in pages):
-[  pid  ]   uid  tgid total_vm      rss rss_anon rss_file rss_shmem pgtables_bytes swapents oom_score_adj name
-[    111]     0   111      431      289       32      257         0    49152        0             0 sh
-[    114]     0   114     7500     4676       96      452      4128    90112        0         -1000 stress-ng
-[    115]     0   115     7501      270       84      186         0    61440        0         -1000 stress-ng-vm
-[    116]     0   116  2628942  1995298  1995157      141         0 16052224        0          1000 stress-ng-vm
-oom-kill:constraint=CONSTRAINT_NONE,nodemask=(null),cpuset=/,mems_allowed=0,global_oom,task_memcg=/,task=stress-ng-vm,pid=116,uid=0
-Out of memory: Killed process 116 (stress-ng-vm) total-vm:10515768kB, anon-rss:7980628kB, file-rss:564kB, shmem-rss:0kB, UID:0 pgtables:15676kB oom_score_adj:1000";
+const MACHINE: &str = include_str!("machine.txt");
 
 /// Talos with Linux 5: the last rows of a table in siderolabs/talos issue 4857. The first two lines are added.
-const TALOS: &str = "\
-524158 pages RAM
-[  pid  ]   uid  tgid total_vm      rss pgtables_bytes swapents oom_score_adj name
-[   1309]     0  1309   465559     6442   499712        0          -999 kubelet
-[   1448]     0  1448      362       32    45056        0             0 udevd
-[   1456]     0  1456   177754      569   110592        0          -499 containerd-shim
-[   1476]    60  1476  3228308   438392  3731456        0          -998 etcd
-oom-kill:constraint=CONSTRAINT_NONE,nodemask=(null),cpuset=runtime,mems_allowed=0,global_oom,task_memcg=/system/runtime,task=udevd,pid=1448,uid=0
-Out of memory: Killed process 1448 (udevd) total-vm:1448kB, anon-rss:124kB, file-rss:4kB, shmem-rss:0kB, UID:0 pgtables:44kB oom_score_adj:0";
+const TALOS: &str = include_str!("talos.txt");
 
 /// A cgroup on POWER, whose pages have 64 KiB. From a patch for the kernel's test of zswap.
-const LARGE_PAGES: &str = "\
-[  pid  ]   uid  tgid total_vm      rss rss_anon rss_file rss_shmem pgtables_bytes swapents oom_score_adj name
-[ 177372]     0 177372      571        0        0        0         0    51200       96             0 test_zswap
-oom-kill:constraint=CONSTRAINT_MEMCG,nodemask=(null),cpuset=/,mems_allowed=0,oom_memcg=/no_zswap_test,task_memcg=/no_zswap_test,task=test_zswap,pid=177372,uid=0
-Memory cgroup out of memory: Killed process 177372 (test_zswap) total-vm:36544kB, anon-rss:0kB, file-rss:0kB, shmem-rss:0kB, UID:0 pgtables:50kB oom_score_adj:0";
+const LARGE_PAGES: &str = include_str!("large_pages.txt");
+
+/// Linux 7.3: a real API server in the lab, whose machine is a cgroup of 768 MiB. Without the stack trace.
+const LAB: &str = include_str!("lab.txt");
 
 /// Each text is logged in a minute of its own, two minutes after the one before.
 fn read(texts: &[&str]) -> Vec<OomKill> {
@@ -74,6 +51,13 @@ fn a_table_names_who_used_the_machine_and_whom_the_kernel_kills_first() {
 }
 
 #[test]
+fn the_kill_of_a_real_api_server_becomes_advice_with_its_figures() {
+    let said = defib_engine::diagnosis::memory::advice("cp1", &read(&[LAB])[0], 768 * MIB);
+    let users = "API server 487, etcd 72, kubelet 31, controller manager 20, others 24";
+    assert_eq!(said, format!("Give cp1 more memory, 768 MiB → 1408 MiB: {users}"));
+}
+
+#[test]
 fn the_size_of_a_page_comes_from_the_victim() {
     let resident = LARGE_PAGES.replace("571        0        0", "571      160      160");
     assert_eq!(named(&report(&resident).users), [("test_zswap", 10, 0)]);
@@ -94,7 +78,7 @@ fn the_limit_of_a_pod_is_not_that_of_all_pods() {
 
 #[test]
 fn a_report_belongs_to_one_kill_and_only_the_newest_of_a_process_is_kept() {
-    let (table, kill) = MACHINE.rsplit_once('\n').unwrap();
+    let (table, kill) = MACHINE.trim_end().rsplit_once('\n').unwrap();
     let reported = |texts: &[&str]| read(texts).iter().map(|kill| kill.report.is_some()).collect::<Vec<_>>();
     assert_eq!(reported(&[MACHINE, kill]), [true, false]);
     assert_eq!(reported(&[MACHINE, TALOS, MACHINE]), [false, true, true]);
