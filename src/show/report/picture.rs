@@ -63,8 +63,13 @@ impl State {
         }
     }
 
-    /// What changed before, whom to call, and where the cluster's own instructions are.
+    /// The workers, what changed before, whom to call, and where the cluster's own instructions are.
     fn around(&self, page: &mut Page) {
+        // In an outage every line counts, and workers that report are no news.
+        let calm = matches!(self.headline.state, Level::Well | Level::Risk);
+        if let Some(workers) = self.workers.as_ref().filter(|it| calm || !it.lost.is_empty() || !it.back.is_empty()) {
+            page.clipped(&format!("  workers {}", workers.line()), TEXT_AT);
+        }
         self.headline.changed.iter().for_each(|changed| page.clipped(&format!("  changed {changed}"), TEXT_AT));
         // People copy an address.
         self.headline

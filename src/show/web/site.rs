@@ -306,6 +306,8 @@ impl Site {
         // If the journal cannot be read, the strips say why.
         let calm = matches!(state.headline.state, Level::Well | Level::Risk);
         let quiet = calm.then(|| self.quiet(watched, &settled).ok()).flatten();
+        let link = |node: &str| page::logs::link(&self.journal, &watched.name, node);
+        let logs: Vec<_> = watched.nodes.iter().filter_map(|node| Some((node, link(node)?))).collect();
         Some(show(Scene {
             watched,
             state: &state,
@@ -315,6 +317,7 @@ impl Site {
             window: view.window,
             strips,
             records,
+            logs: &logs,
             tabs: &self.tabs(),
             acts: view.acts,
             live: false,

@@ -14,7 +14,7 @@ pub(crate) const NOT_KNOWN: &str = "Not known: defib cannot see whether the clus
 /// The findings about workers, the worst first, and what happens to the pods there.
 const WORKERS: [(&str, &str); 3] = [
     ("nodes-lost", "Pods on the lost nodes get no traffic"),
-    ("workers-oom-killed", "Pods on the workers that are out of memory get killed"),
+    ("workers-memory-short", "Pods on the workers that are out of memory get killed"),
     ("nodes-flapping", "Pods on the nodes that flap lose their traffic at times"),
 ];
 

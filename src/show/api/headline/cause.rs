@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use defib_engine::diagnosis::{self, Ill, Impact, Part, Rule, map};
 use defib_engine::finding::{Class, FindingKey};
-use defib_engine::observation::Needs;
+use defib_engine::observation::{Needs, ProbeKind};
 use defib_engine::reason::UnknownReason;
 use defib_engine::status::{Status, Unknown};
 use defib_engine::time::Human;
@@ -40,13 +40,13 @@ impl Sure {
     /// How sure defib is of the root of the worst incident; none: there is no incident.
     #[must_use]
     pub fn of(status: &Status) -> Option<Sure> {
-        cause(status).map(|(_, sure)| sure)
+        status.root().and_then(|_| cause(status)).map(|(_, sure)| sure)
     }
 }
 
 /// The root of the worst incident in a sentence, with its evidence.
 pub(super) fn cause(status: &Status) -> Option<(String, Sure)> {
-    let root = status.root()?;
+    let Some(root) = status.root() else { return of_workers(status) };
     let (rule, seen) = (diagnosis::rule(root.rule)?, seen(status, root));
     let doubt = doubt(status, root, rule);
     // That no API server works is a symptom, too. One that has ended may have said why.
@@ -60,6 +60,18 @@ pub(super) fn cause(status: &Status) -> Option<(String, Sure)> {
         Some(how) => (format!("{seen}{TO_FIND_OUT}{how}"), Sure::Unsure),
         None if is_seen && rule.ill == Ill::Wrong => (seen, Sure::Certain),
         None => (seen, Sure::Likely),
+    })
+}
+
+/// Trouble of workers opens no incident, and only its evidence has their names. So it stands in the place of a cause.
+fn of_workers(status: &Status) -> Option<(String, Sure)> {
+    let is_theirs = |rule: &&Rule| rule.reads.contains(&ProbeKind::Workers);
+    let open = level::present(status).filter_map(|one| Some((diagnosis::rule(one.key.rule).filter(is_theirs)?, one)));
+    let (rule, first) = open.min_by_key(|(rule, _)| rule.ill == Ill::Aside)?;
+    let evidence = first.evidence(status.now);
+    Some(match rule.ill {
+        Ill::Aside => (format!("not known yet: {evidence}{TO_FIND_OUT}read the kubelet's log there"), Sure::Unsure),
+        _ => (format!("{}: {evidence}", rule.title), Sure::Likely),
     })
 }
 

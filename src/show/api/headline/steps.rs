@@ -1,6 +1,6 @@
 //! What a person can do, with the commands to type.
 
-use defib_engine::diagnosis::{self, Place};
+use defib_engine::diagnosis::{self, Part, Place};
 use defib_engine::finding::{Class, FindingKey};
 use defib_engine::status::{Finding, Status};
 
@@ -43,8 +43,9 @@ pub(super) fn next(
     let first = own.next();
     let others = also.iter().filter_map(|alike| steps(alike.first()?).into_iter().next());
     let shared = status.shared.as_ref().filter(|_| treated.is_none()).map(|_| SHARED.to_owned());
-    // If the root has ended, what it has left behind comes first.
-    let (first, ended) = match status.findings.iter().any(|one| Some(&one.key) == root) {
+    // If the root has ended, what it has left behind comes first. But a kill frees memory only until the next start.
+    let is_memory = root.and_then(|root| diagnosis::rule(root.rule)).is_some_and(|rule| rule.part == Part::Memory);
+    let (first, ended) = match is_memory || status.findings.iter().any(|one| Some(&one.key) == root) {
         true => (first, None),
         false => (None, first),
     };

@@ -1,6 +1,7 @@
 //! Where something is wrong: layers from the ground up, nodes as columns, and the VIP beneath them. Only the worst
 //! cell of each node is coloured, and what is wrong with the whole cluster.
 
+use defib_base::wall;
 use defib_engine::finding::Layer;
 use maud::{Markup, html};
 
@@ -20,9 +21,11 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
                 tbody {
                     @for layer in scene.state.layers() { (row(scene, layer)) }
                     (vip(scene))
+                    @if !scene.logs.is_empty() { (logs(scene)) }
                 }
             }
         }
+        @if let Some(workers) = &scene.state.workers { p.quiet { "Workers: " (workers.line()) "." } }
     };
     live("grid", "Where", &inside)
 }
@@ -44,6 +47,25 @@ fn row(scene: &Scene<'_>, layer: Layer) -> Markup {
 /// The layer in which the node is worst off; among equals the deepest.
 fn worst(scene: &Scene<'_>, node: &str) -> Option<Layer> {
     scene.state.layers().into_iter().rev().max_by_key(|layer| scene.state.cell(*layer, node).level)
+}
+
+/// A link to the lines of each node, with the minute of its last one.
+fn logs(scene: &Scene<'_>) -> Markup {
+    html! {
+        tr {
+            th scope="row" { "logs" }
+            @for node in &scene.watched.nodes {
+                @match scene.logs.iter().find(|(name, _)| *name == node) {
+                    Some((_, (address, last_ms))) => td {
+                        a href=(address) title={ "last line in the minute after " (wall::time(last_ms - last_ms % 60_000)) } {
+                            "read" span.spoken { " the logs of " (node) }
+                        }
+                    },
+                    None => td.elsewhere { "none" },
+                }
+            }
+        }
+    }
 }
 
 fn vip(scene: &Scene<'_>) -> Markup {

@@ -98,6 +98,8 @@ pub(super) struct Scene<'a> {
     pub(super) strips: Result<&'a [RecordRow], &'a str>,
     /// Rows for the timeline, newest first.
     pub(super) records: &'a [RecordRow],
+    /// The nodes that have sent log lines, each with the address of their page and the time of the last one.
+    pub(super) logs: &'a [(&'a String, (String, i64))],
     /// Every cluster, including this one.
     pub(super) tabs: &'a [Tab],
     /// This browser may act.
@@ -131,6 +133,7 @@ pub fn of_state(watched: &Watched, state: &State) -> String {
         window: Window::default(),
         strips: Ok(&[]),
         records: &[],
+        logs: &[],
         tabs: &[],
         acts: false,
         live: false,

@@ -174,6 +174,7 @@ fn scene<T>(
         window: Window::default(),
         strips: Ok(rows),
         records: rows,
+        logs: &[],
         tabs: &tabs,
         acts: true,
         live: false,
