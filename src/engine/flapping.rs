@@ -49,6 +49,12 @@ impl Flaps {
         self.open_since = (self.begun.len() >= FLAPS).then(|| self.open_since.unwrap_or(now));
     }
 
+    /// Forgets the flaps that began before this time, and have ended.
+    pub(crate) fn forget_before(&mut self, at: Tick) {
+        let ended = self.begun.len().saturating_sub(self.pends.into());
+        self.begun.drain(..self.begun.partition_point(|began| *began < at).min(ended));
+    }
+
     /// Since when the condition comes and goes; `None`: it does not.
     pub(crate) fn open_since(&self) -> Option<Tick> {
         self.open_since
@@ -75,6 +81,10 @@ impl Returns {
             self.0.pop_front();
         }
         self.0.push_back(now);
+    }
+
+    pub(crate) fn forget_before(&mut self, at: Tick) {
+        self.0.retain(|ended| *ended >= at);
     }
 
     /// How often, in words; `None`: too rarely.

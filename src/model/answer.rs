@@ -68,6 +68,9 @@ impl Model {
             Target::Own(_) if kind == ProbeKind::Workers => {
                 (Duration::ZERO, Seen::Healthy(Facts::Workers(self.workers())))
             }
+            Target::Own(_) if kind == ProbeKind::EtcdWorkloads => {
+                (Duration::ZERO, Seen::Healthy(Facts::EtcdWorkloads(self.new_workloads())))
+            }
             Target::Own(_) => (Duration::ZERO, Seen::Healthy(kind.empty_facts())),
         }
     }

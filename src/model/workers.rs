@@ -1,4 +1,4 @@
-//! The workers of a modelled cluster, as the probe `workers` reports them.
+//! The workers of a modelled cluster, and what is installed on them.
 //!
 //! They report all the time, except beside a control plane whose machines are too small. Then they are too small as
 //! well, as in incident B: the kernel of the first one kills its kubelet every few minutes. The status version is the
@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{OomKill, Worker, WorkerMachine, Workers};
+use defib_engine::observation::{OomKill, ProbeKind, Worker, WorkerMachine, Workers, Workloads};
 use defib_engine::time::Tick;
 
 use super::{Model, WORKERS};
@@ -19,12 +19,24 @@ const STATUS_VERSION: u64 = 170;
 impl Model {
     /// Counts the changes of the first worker.
     pub(super) fn advance_workers(&mut self) {
-        let small = self.nodes.values().filter_map(|node| node.ills.small_since).min();
+        let small = self.small_since();
         let lost = small.is_some_and(|since| self.now.since(since).as_secs() / HALF.as_secs() % 2 == 1);
         self.flapper.small = small.is_some();
         if lost != self.flapper.is_lost() {
             (self.flapper.changes, self.flapper.changed) = (self.flapper.changes + 1, self.now);
         }
+    }
+
+    /// The monitoring stack of incident B, in the one answer after it was installed.
+    pub(crate) fn new_workloads(&self) -> Workloads {
+        let within = ProbeKind::EtcdWorkloads.every();
+        let is_new = self.small_since().is_some_and(|since| self.now.since(since) < within);
+        let named = is_new.then(|| "Helm release monitoring/stack".to_owned()).into_iter().collect();
+        Workloads { named, more: 0, within }
+    }
+
+    fn small_since(&self) -> Option<Tick> {
+        self.nodes.values().filter_map(|node| node.ills.small_since).min()
     }
 
     pub(crate) fn workers(&self) -> Workers {

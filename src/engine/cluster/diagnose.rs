@@ -45,6 +45,9 @@ impl Cluster {
                 };
                 self.sight.bursts.raised(target, now.mono);
             }
+            // Somebody has given the machine more memory. Whether that helped shows in what happens from then on.
+            let enlarged = key.subject.node().and_then(|node| self.sight.world.memory.of(node)?.enlarged());
+            enlarged.into_iter().for_each(|at| tracked.forget_before(at));
             let hearsay = hearsay(&self.view(poll), rule, &key.subject, &verdict);
             poll.batch.records.extend(tracked.take(key, (verdict, hearsay), timing, now));
         }

@@ -136,6 +136,12 @@ impl Tracked {
         self.open_since().is_some() && !self.stands() && !self.may_last()
     }
 
+    /// What came and went before this time no longer counts: its cause was repaired then.
+    pub(crate) fn forget_before(&mut self, at: Tick) {
+        self.flaps.iter_mut().for_each(|flaps| flaps.forget_before(at));
+        self.returns.forget_before(at);
+    }
+
     /// Takes a verdict, and what received lines say if it is unknown. Says whether the finding opened or closed.
     pub(crate) fn take(
         &mut self,

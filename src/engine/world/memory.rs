@@ -122,8 +122,14 @@ impl History {
 
     /// Whether its last change made it larger, within the last hour.
     pub(crate) fn was_enlarged(&self, now: Tick) -> bool {
+        self.enlarged().is_some_and(|at| now.since(at) < HOUR)
+    }
+
+    /// When it got its last size, if that is larger than the one before.
+    pub(crate) fn enlarged(&self) -> Option<Tick> {
         let mut sizes = self.sizes.iter().rev();
-        sizes.next().zip(sizes.next()).is_some_and(|((at, bytes), (_, before))| bytes > before && now.since(*at) < HOUR)
+        let ((at, bytes), (_, before)) = sizes.next().zip(sizes.next())?;
+        (bytes > before).then_some(*at)
     }
 }
 

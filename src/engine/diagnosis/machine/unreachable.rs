@@ -40,7 +40,7 @@ fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
             Look::NotAsked => {}
             Look::Fresh(observation) if observation.seen.answered() => return Verdict::Clear,
             Look::Fresh(observation) => match &observation.seen {
-                Seen::Unhealthy(failure) => mute.push(format!("{} {}", kind.name(), failure.name())),
+                Seen::Unhealthy(failure) => mute.push(failure.to_string()),
                 _ => unseen = unseen.or(view.look_node(node, kind).unknown(kind)),
             },
             look => unseen = unseen.or(look.unknown(kind)),
@@ -51,6 +51,8 @@ fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
             let stage = view.last_stage(node).filter(|stage| *stage != "running");
             let stage = stage.map(|stage| format!("; Talos last reported the stage {stage}"));
             let meant = stage.is_some();
+            mute.sort_unstable();
+            mute.dedup();
             Verdict::raised(mute.join(", ") + &stage.unwrap_or_default()).own_reason(meant)
         }
         None => Verdict::Unknown(reason!("defib has no credential to ask it").into()),

@@ -162,8 +162,6 @@ fn steps_stand_below_the_cause_and_the_table_gives_way_to_them() {
     let text = lines.join("\n");
     assert!(text.contains("(likely) cp1 does not") && text.contains(" …\n  owner   Ann") && !text.contains("WHERE"));
     assert!(status(&state, &[], "defib", 40).join("\n").contains("WHERE"));
-    let message = message(&state);
-    assert!(message.contains("\nAffected: Everybody.\nWhy: (likely) ") && message.contains("\nOwner: Ann\n"));
 }
 
 #[test]

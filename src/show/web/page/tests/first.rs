@@ -39,6 +39,7 @@ fn report(text: &str) -> Postmortem {
         done: said.clone(),
         not_done: said.clone(),
         to_do: said,
+        logged: Vec::new(),
         gaps: Vec::new(),
     }
 }
