@@ -133,7 +133,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the hypervisor host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is overcommitted'
           description: |-
-            When the host is calm, move a VM to another one: `qm migrate VMID HOST --online --with-local-disks`. Or give VMs fewer CPUs or less memory.
+            When the Proxmox host is calm, move a VM away. Run this there: `qm migrate VMID HOST --online --with-local-disks`. Or give VMs fewer CPUs or less memory.
           runbook_url: http://127.0.0.1:9870/findings#host-overcommitted
 
       - alert: ControlPlaneHostBusy
@@ -141,8 +141,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the hypervisor host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is busy'
           description: |-
-            Limit the busiest other VM on the host: `qm set VMID --cpulimit CORES`.
-            When the host is calm, move it to another one: `qm migrate VMID HOST --online --with-local-disks`.
+            Limit the busiest other VM on the Proxmox host: `qm set VMID --cpulimit CORES`.
+            When the Proxmox host is calm, move that VM away. Run this there: `qm migrate VMID HOST --online --with-local-disks`.
           runbook_url: http://127.0.0.1:9870/findings#host-busy
 
       - alert: ControlPlaneVmHaError
@@ -168,7 +168,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is stopped'
           description: |-
-            If nobody stopped it on purpose, start it on its host: `qm start VMID`.
+            If nobody stopped it on purpose, start it on the Proxmox host: `qm start VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-stopped
 
       - alert: ControlPlaneVmCrashed
@@ -176,7 +176,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} has crashed'
           description: |-
-            Read the last lines on its console. Then restart it on its host: `qm stop VMID`, then `qm start VMID`.
+            Read the last lines on its console. Then restart it on the Proxmox host: `qm stop VMID`, then `qm start VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-crashed
 
       - alert: ControlPlaneVmPaused
@@ -185,7 +185,7 @@ groups:
           summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is paused'
           description: |-
             Check the host's storage first: a full or broken disk pauses VMs.
-            Then resume the VM on its host: `qm resume VMID`.
+            Then resume the VM on the Proxmox host: `qm resume VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-paused
 
       - alert: ControlPlaneVmHung
@@ -193,8 +193,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the QEMU process of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not answer its host'
           description: |-
-            Check the host's storage first: `pvesm status` and `dmesg -T | tail` on the host.
-            When the storage works again and the VM does not, restart it: `qm stop VMID`, then `qm start VMID`.
+            Check the storage first, on the Proxmox host: `pvesm status` and `dmesg -T | tail`.
+            When the storage works again and the VM does not, restart it on the Proxmox host: `qm stop VMID`, then `qm start VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-hung
 
       - alert: ControlPlaneVmNetworkDown
@@ -203,7 +203,7 @@ groups:
           summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} works, but its network does not'
           description: |-
             If a network plugin or a network setting is being rolled out, stop that roll-out.
-            Look at the VM's console for its address and its link. Check its bridge, VLAN and firewall: `qm config VMID`.
+            Look at the VM's console for its address and its link. Check its bridge, VLAN and firewall on the Proxmox host: `qm config VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-network-down
 
       - alert: ControlPlaneVmBusy
@@ -211,7 +211,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is locked by a backup, a migration or another task'
           description: |-
-            Wait until the task ends. If none runs any more, remove the lock on the host: `qm unlock VMID`.
+            Wait until the task ends. If none runs any more, remove the lock on the Proxmox host: `qm unlock VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-busy
 
       - alert: ControlPlaneVmMemoryReclaimed
@@ -219,7 +219,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the hypervisor has taken memory back from {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
           description: |-
-            Give it back, and keep it: `qm set VMID --delete balloon` on the host. The VM gets all its memory at once.
+            Give it back, and keep it, on the Proxmox host: `qm set VMID --delete balloon`. The VM gets all its memory at once.
             If Terraform or Pulumi manages the VM, turn off ballooning there, too.
           runbook_url: http://127.0.0.1:9870/findings#vm-memory-reclaimed
 
@@ -228,10 +228,19 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the hypervisor gives {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} too little CPU time'
           description: |-
-            Limit the busiest other VM on the host: `qm set VMID --cpulimit CORES`. If needed, limit the next one.
-            If a backup runs, limit it (`bwlimit`), or run it at another hour. Pause a scrub: `zpool scrub -p POOL`.
-            Give NODE more CPU time than the workers get: `qm set VMID --cpuunits 1024`.
+            Limit the busiest other VM on the Proxmox host: `qm set VMID --cpulimit CORES`. If needed, limit the next one.
+            If a backup runs, limit it (`bwlimit`), or run it at another hour. Pause a scrub on the host: `zpool scrub -p POOL`.
+            Give NODE more CPU time than the workers get, on the Proxmox host: `qm set VMID --cpuunits 1024`.
           runbook_url: http://127.0.0.1:9870/findings#host-starved
+
+      - alert: ControlPlaneMachineLeaving
+        expr: defib:incident{root="machine-leaving"}
+        annotations:
+          summary: '{{ $labels.cluster }}: Cluster API takes {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} out of the cluster (maintenance)'
+          description: |-
+            Do not repair NODE. If nobody wanted this, pause the Cluster in the management cluster before the next Machine goes.
+            When NODE is gone, replace it by its successor in defib.yaml, and run `defib reload`.
+          runbook_url: http://127.0.0.1:9870/findings#machine-leaving
 
       - alert: ControlPlaneMachineFlapping
         expr: defib:incident{root="machine-flapping"}
@@ -246,7 +255,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not answer on any port'
           description: |-
-            Check the power and console of NODE, on Proxmox with `qm status VMID`. If it is frozen, power-cycle it.
+            Check the power and console of NODE, on the Proxmox host with `qm status VMID`. If it is frozen, power-cycle it.
             If it runs, check the network and the firewall between defib and ADDRESS: `ping ADDRESS`.
           runbook_url: http://127.0.0.1:9870/findings#machine-unreachable
 
@@ -256,7 +265,7 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} accepts connections, but no program on it answers'
           description: |-
             On Talos:
-            If its host is busy, limit the busiest other VM there, and wait a minute: `qm set VMID --cpulimit CORES`.
+            If the Proxmox host is busy, limit the busiest other VM there, and wait a minute: `qm set VMID --cpulimit CORES`.
             If it stays frozen, restart NODE with its reset button, in the hypervisor or on the machine. Do not use `talosctl reset`: it erases the node.
             If it freezes again, check its storage.
             Without Talos:
@@ -288,9 +297,9 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is short of memory'
           description: |-
-            Every control-plane node needs 5 GiB of memory or more. Change one at a time. Begin with a node whose API server does not run. Go on only when `defib check` shows `✓ ok` for its etcd and its API server.
-            On Proxmox: `qm set VMID --memory 5120`, then `qm reboot VMID`.
-            See which process uses most of it: `talosctl -n ADDRESS processes --sort rss`.
+            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
+            Begin with a node whose API server does not run. Go on only when `defib check` shows `✓ ok` for its etcd and its API server. To see who uses the memory now: `talosctl -n ADDRESS processes --sort rss`.
+            Then raise the API server's memory request, so that the kernel kills other pods first: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. This restarts it. Stay below its limit, if it has one. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -414,7 +423,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
-            Give the machine more memory. On Proxmox: `qm set VMID --memory MIB`, then `qm reboot VMID`.
+            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
             If etcd grows at every start, take back the last change of its settings, such as its compaction.
           runbook_url: http://127.0.0.1:9870/findings#etcd-oom-killed
 
@@ -685,7 +694,9 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
-            Give the machine more memory: a control-plane node needs 5 GiB or more. On Proxmox: `qm set VMID --memory 5120`, then `qm reboot VMID`.
+            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
+            Then raise the API server's memory request, so that the kernel kills other pods first: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. This restarts it. Stay below its limit, if it has one. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.
+            If the API server reached its own memory limit, raise that: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-oom-killed
 
       - alert: ControlPlaneApiserverSlow

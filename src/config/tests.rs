@@ -203,7 +203,7 @@ clusters:
             "15:11: a credential is a map of ca, certificate, key",
             "16:12: talos lacks the key \"talosconfig\"",
             "17:5: a cluster lacks the key \"nodes\"",
-            "18:5: a cluster is a map of name, vip, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, etcd-metrics, talos, hypervisor, snapshots, lifeline, thresholds",
+            "18:5: a cluster is a map of name, owner, runbook, vip, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, etcd-metrics, talos, hypervisor, cluster-api, snapshots, lifeline, thresholds",
         ]
     );
 }

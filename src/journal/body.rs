@@ -5,20 +5,17 @@
 //! here, for rows of older versions. Keys of later versions stay in the row's own JSON
 //! ([`RecordRow::json`](super::RecordRow)). Kinds of later versions are read as [`Body::Other`].
 
+mod meaning;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
 
-use defib_base::clock::Boot;
-use defib_engine::action::{Action, VmDeed};
-use defib_engine::record::{IncidentState, RunEnd};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::changed::Changed;
 use super::heirs::Heirs;
 use super::notice::{Delivered, Notice};
-use super::row::Outcome;
 
 /// The contents of a row, by its kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -530,50 +527,6 @@ impl Body {
     pub fn columns(&self) -> serde_json::Result<(String, Value)> {
         let Columns { kind, body } = serde_json::from_value(serde_json::to_value(self)?)?;
         Ok((kind, body))
-    }
-}
-
-impl Incident {
-    /// Whether it is in this state.
-    #[must_use]
-    pub fn is(&self, state: IncidentState) -> bool {
-        self.state == state.to_string()
-    }
-}
-
-impl Acted {
-    /// The step only saved logs.
-    #[must_use]
-    pub fn is_evidence(&self) -> bool {
-        self.action.starts_with(&Action::CollectEvidence.to_string())
-    }
-
-    /// The step gave the virtual machine priority on its host.
-    #[must_use]
-    pub fn prioritised(&self) -> bool {
-        self.action.starts_with(VmDeed::Prioritise.name()) && self.outcome() == Some(Outcome::Done)
-    }
-
-    /// The step's outcome; `None` if this program does not know the word.
-    #[must_use]
-    pub fn outcome(&self) -> Option<Outcome> {
-        Outcome::named(&self.outcome)
-    }
-}
-
-impl Run {
-    /// The run's result; `None` if this program does not know the word.
-    #[must_use]
-    pub fn end(&self) -> Option<RunEnd> {
-        RunEnd::named(&self.state)
-    }
-}
-
-impl Command {
-    /// When the command was given, by the machine's uptime, if that was known.
-    #[must_use]
-    pub fn asked_at(&self) -> Option<Boot> {
-        Some(Boot { id: self.boot.clone()?, up: Duration::from_millis(self.boot_ms?) })
     }
 }
 

@@ -101,8 +101,9 @@ async fn the_asker_with_little_memory() {
         for (_, kind, seen) in probes.join_all().await {
             // The pieces of a log contain no lists: an empty piece is an empty log.
             let is_log = matches!(kind, ProbeKind::TalosKubeletLog | ProbeKind::TalosDmesg);
-            // No gRPC request is sent for these.
-            let is_a_look = kind == ProbeKind::Certificates || seen == Seen::Unknown(Why::NoCredential);
+            // No gRPC request is sent for these: without a lease, no worker is known.
+            let is_a_look = matches!(kind, ProbeKind::Certificates | ProbeKind::Workers)
+                || seen == Seen::Unknown(Why::NoCredential);
             assert!(is_log || is_a_look || seen == Seen::Unhealthy(Failure::TooLarge), "{}: {seen:?}", kind.name());
         }
     }

@@ -233,6 +233,12 @@ pub static EXCEPTIONS: &[Exception] = &[
         why: "A kill proves that the shortage matters, however old it is.",
     },
     Exception {
+        causes: &[&apiserver::oom_killed::RULE],
+        effects: &[&apiserver::not_ready::RULE, &apiserver::hung::RULE],
+        link: Some(Link::IfFresh),
+        why: "After a kill an API server starts again, and that is slow on a machine without memory.",
+    },
+    Exception {
         causes: &[&host::vm_busy::RULE],
         effects: &[&host::vm_paused::RULE],
         link: Some(Link::IfFirst),

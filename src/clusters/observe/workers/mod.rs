@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use defib_base::awake;
-use defib_engine::observation::{Facts, Observation, ProbeKind, Seen, Why, WorkerMachine, WorkerVm};
+use defib_engine::observation::{Facts, Failure, Observation, ProbeKind, Seen, Why, WorkerMachine, WorkerVm};
 
 use self::roll::{Entry, Roll};
 use self::visit::Allowance;
@@ -74,7 +74,9 @@ struct Known {
     listed: Option<(Instant, bool)>,
     /// For each control plane and kind: whether its newest answer was bad, and when one last was.
     bad: BTreeMap<(usize, ProbeKind), (bool, Instant)>,
-    /// The control plane that listed the nodes last.
+    /// How an API server last failed. It is the answer until a source has told of the workers.
+    failed: Option<Failure>,
+    /// Where the search for a control plane begins.
     turn: usize,
 }
 
@@ -117,6 +119,9 @@ impl Workers {
             Seen::Unhealthy(_) => true,
         };
         let mut known = self.known();
+        if let (ProbeKind::Apiserver, Seen::Unhealthy(failure)) = (kind, seen) {
+            known.failed = Some(failure.clone());
+        }
         match known.bad.get_mut(&(plane, *kind)) {
             _ if is_bad => drop(known.bad.insert((plane, *kind), (true, Instant::now()))),
             Some((bad, _)) => *bad = false,
@@ -149,7 +154,10 @@ impl Workers {
             self.describe(plane, now, began + deadline / 2).await;
         }
         tokio::join!(self.visit(plane, now, began + deadline), self.look_beneath(now, began + deadline));
-        Seen::Healthy(Facts::Workers(self.known().roll.facts(now)))
+        let known = self.known();
+        let facts = known.roll.facts(now);
+        let never_told = facts.all.is_none() && known.listed.is_none();
+        known.failed.clone().filter(|_| never_told).map_or(Seen::Healthy(Facts::Workers(facts)), Seen::Unhealthy)
     }
 
     async fn list(&self, plane: &Plane, now: Instant, until: awake::Instant) {
@@ -170,7 +178,8 @@ impl Workers {
                 known.roll.hear_list(None, now);
                 known.listed = Some((now + REFUSED_FOR, true));
             }
-            Err(_) => known.turn += 1,
+            Err(Trouble::Failed(failure)) => (known.failed, known.turn) = (Some(failure), known.turn + 1),
+            Err(Trouble::Unknown(_)) => known.turn += 1,
         }
     }
 

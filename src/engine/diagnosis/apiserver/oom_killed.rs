@@ -68,5 +68,5 @@ pub(crate) fn killed(view: &View<'_>, subject: &Subject, process: &str, within: 
     let times = if lately.len() == 1 { "once".to_owned() } else { format!("{} times", lately.len()) };
     let why = memory::grown(view, node, *ago) + &memory::chosen(last);
     let text = format!("OOM-killed {times} within {}, last {} ago{size}{why}", Human(within), Human(*ago));
-    Verdict::raised(text).began(*ago)
+    Verdict::raised(text).happened(*ago)
 }

@@ -58,7 +58,7 @@ fn shared(workers: &Workers, these: &[&Worker]) -> String {
         together(stopped).then(|| "stopped in the same minute".to_owned()),
     ];
     let shares: Vec<String> = shares.into_iter().flatten().collect();
-    if shares.is_empty() { String::new() } else { format!(". They {}", shares.join(", and ")) }
+    if shares.is_empty() { String::new() } else { format!(". They {}", shares.join(", ")) }
 }
 
 /// The placeholders in the steps of a finding about workers; `None`: it is about something else.

@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the virtual machines of workers were killed or crashed",
     next: &[
         "On {own-host}, see whether it ran out of memory: `journalctl -k --grep 'Killed process' --no-pager`.",
-        "If it did, make room there first. Then start the VM: `qm start {worker-vm}`.",
+        "If it did, make room first. Then start the VM on {own-host}: `qm start {worker-vm}`.",
     ],
     without_talos: &[],
     part: Part::Leases,

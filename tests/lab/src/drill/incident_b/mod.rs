@@ -54,8 +54,8 @@ const LOOK_AT_NODES_MS: u64 = 500;
 const OUTAGE_DEADLINE: Duration = Duration::from_secs(300);
 /// Until defib has an advice with figures.
 const ADVICE_DEADLINE: Duration = Duration::from_secs(20);
-/// Until the cluster is well with more memory.
-const WELL_DEADLINE: Duration = Duration::from_secs(120);
+/// Until the cluster is well with more memory. The kubelet of the killed API server can take two minutes to report.
+const WELL_DEADLINE: Duration = Duration::from_secs(240);
 /// Until defib has closed the incident after that.
 const CLOSED_DEADLINE: Duration = Duration::from_secs(180);
 
