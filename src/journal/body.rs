@@ -181,6 +181,9 @@ pub struct State {
     /// How sure defib was of it: `certain`, `likely` or `unsure`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sure: Option<String>,
+    /// The workers on one line, if one was lost then or shortly before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workers: Option<String>,
     /// Who was affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affected: Option<String>,

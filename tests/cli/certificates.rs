@@ -36,6 +36,7 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
     let (code, told, complained) = issue(&[]);
     assert_eq!(code, 0, "{complained}");
     assert!(told.contains("may read health and metrics") && told.contains("may read and change ALL of etcd"), "{told}");
+    assert!(told.contains("\nkubectl create clusterrole defib --verb=list --resource=nodes\n"), "{told}");
     for (name, subject) in [("kubernetes", "CN=defib,O=system:monitoring"), ("etcd", "CN=defib")] {
         let verified = openssl(&format!("verify -purpose sslclient -CAfile {name}.crt pki/{name}.crt"));
         assert!(verified.contains("OK"), "{verified}");

@@ -57,11 +57,13 @@ const KUBERNETES: Purpose = Purpose {
     others: &["etcd", "front-proxy", "request-header", "talos"],
 };
 
-/// The role with which the certificate for Kubernetes also shows the workers.
-const NODES_ROLE: [&str; 3] = [
+/// The role with which the certificate for Kubernetes also shows the workers. Scripts take the indented lines of
+/// the output for `defib.yaml`, so these are not indented.
+const NODES_ROLE: [&str; 4] = [
     "To let defib see which workers are Ready, allow it to list the nodes:",
-    "    kubectl create clusterrole defib --verb=list --resource=nodes",
-    "    kubectl create clusterrolebinding defib --clusterrole=defib --user=defib",
+    "kubectl create clusterrole defib --verb=list --resource=nodes",
+    "kubectl create clusterrolebinding defib --clusterrole=defib --user=defib",
+    "",
 ];
 
 const ETCD: Purpose = Purpose {
@@ -162,14 +164,14 @@ fn told(folder: &Path, made: &[Made]) -> Vec<String> {
         let day = until.split('T').next().unwrap_or_default();
         lines.push(format!("{}: {}; until {day}", shown(&format!("{}.crt", purpose.name)), purpose.may));
     }
+    if made.iter().any(|one| one.purpose.name == KUBERNETES.name) {
+        lines.extend(NODES_ROLE.map(str::to_owned));
+    }
     lines
         .push("The authorities' keys were used once and written nowhere. In defib.yaml, under the cluster:".to_owned());
     for one in made {
         let [ca, certificate, key] = one.files().map(|(name, _)| serde_json::Value::from(shown(&name)).to_string());
         lines.push(format!("    {}: {{ ca: {ca}, certificate: {certificate}, key: {key} }}", one.purpose.name));
-    }
-    if made.iter().any(|one| one.purpose.name == KUBERNETES.name) {
-        lines.extend(NODES_ROLE.map(str::to_owned));
     }
     lines
 }

@@ -22,6 +22,8 @@ const IN_GIB_FROM: u64 = 2 * GIB;
 const NAMED_MAX: usize = 4;
 /// This share of the memory should stay available: `machine-memory-short` clears there by default.
 const SPARE_PERCENT: u64 = 15;
+/// This share must be left if the killed process doubles: `machine-memory-short` opens below it by default.
+const LEFT_PERCENT: u64 = 10;
 
 /// How much memory a machine should get, and why.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +44,7 @@ impl<'a> Advice<'a> {
         let used = kill.and_then(|kill| kill.report.as_ref()).map_or(0, |report| report.used_bytes);
         // A table counts shared pages once for each process.
         let doubled = used.max(killed).min(has_bytes).saturating_add(killed.min(has_bytes));
-        let least = (has_bytes.saturating_mul(5) / 3).max(doubled.saturating_mul(100) / (100 - SPARE_PERCENT));
+        let least = (has_bytes.saturating_mul(5) / 3).max(doubled.saturating_mul(100) / (100 - LEFT_PERCENT));
         let step = if has_bytes < IN_GIB_FROM { 128 * MIB } else { GIB.max(1 << least.ilog2().saturating_sub(2)) };
         Advice { has_bytes, needs_bytes: rounded_up(least, step), kill }
     }

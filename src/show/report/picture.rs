@@ -63,13 +63,17 @@ impl State {
         }
     }
 
+    /// The workers on one line, if one is lost or was a short time ago.
+    pub(crate) fn unsteady_workers(&self) -> Option<String> {
+        if let Some(shown) = self.recorded() {
+            return shown.workers.clone();
+        }
+        self.workers.as_ref().filter(|all| !all.lost.is_empty() || !all.back.is_empty()).map(|all| all.line())
+    }
+
     /// The workers, what changed before, whom to call, and where the cluster's own instructions are.
     fn around(&self, page: &mut Page) {
-        // In an outage every line counts, and workers that report are no news.
-        let calm = matches!(self.headline.state, Level::Well | Level::Risk);
-        if let Some(workers) = self.workers.as_ref().filter(|it| calm || !it.lost.is_empty() || !it.back.is_empty()) {
-            page.clipped(&format!("  workers {}", workers.line()), TEXT_AT);
-        }
+        self.unsteady_workers().iter().for_each(|workers| page.clipped(&format!("  workers {workers}"), TEXT_AT));
         self.headline.changed.iter().for_each(|changed| page.clipped(&format!("  changed {changed}"), TEXT_AT));
         // People copy an address.
         self.headline

@@ -112,6 +112,9 @@ fn same(one: &Status, other: &Status) -> bool {
     fn machines(of: &Status) -> impl Iterator<Item = impl PartialEq> {
         of.figures.iter().map(|(node, one)| (node, one.vm, one.has_priority))
     }
+    fn workers(of: &Status) -> impl Iterator<Item = impl PartialEq> {
+        of.workers.iter().flat_map(|all| all.unsteady().map(|one| (&one.name, one.lost, all.all)))
+    }
     fn blocks(of: &Status) -> impl Iterator<Item = impl PartialEq> {
         let holds = of.decisions.iter().flat_map(|plan| plan.judgement.holds.iter().map(move |hold| (plan, hold)));
         // The time at which a block ends is a figure.
@@ -126,6 +129,7 @@ fn same(one: &Status, other: &Status) -> bool {
         && findings(one).eq(findings(other))
         && unknown(one).eq(unknown(other))
         && one.store_answers == other.store_answers
+        && workers(one).eq(workers(other))
         && machines(one).eq(machines(other))
 }
 
@@ -150,6 +154,7 @@ fn row(about: About<'_>, status: &Status) -> body::State {
         passing: status.passing.iter().map(|key| named(&key.into())).collect(),
         cells: cells.map(|(layer, cells)| (layer.name().to_owned(), cells)).collect(),
         unchecked: state.unchecked(),
+        workers: state.unsteady_workers(),
         sentence: state.headline.sentence,
         since_ms: state.headline.since_ms,
         cause: state.headline.cause,

@@ -209,6 +209,10 @@ impl Timeline {
                 }
             }
             Body::Start(_) => {}
+            // A report has changes in its own words, with the suspects.
+            Body::Changed(one) if one.sort == "workloads" && self.row.is_none() => {
+                self.say(at, format!("sees a change: {}", one.text))
+            }
             Body::Hold(one) if self.only_forbidden(at, cluster, one) => {}
             Body::Hold(one) if one.change == Change::Raised => {
                 let text = if self.holds {
