@@ -279,13 +279,7 @@ fn fits_on_a_terminal(arguments: &[&str], commands: &[&str]) {
             break;
         }
     }
-    // A command is never broken, so a very long one has a longer line to itself.
-    let is_command =
-        |line: &str| line.trim_start().starts_with('`') && line.trim_end_matches(['.', ',']).ends_with('`');
-    let fits = |text: &str| {
-        text.lines().all(|line| line.chars().count() <= 80 || is_command(line)) && !text.contains('\u{1b}')
-    };
-    let rows = |text: &str| text.lines().map(|line| line.chars().count().div_ceil(80).max(1)).sum::<usize>();
+    let fits = |text: &str| text.lines().all(|line| line.chars().count() <= 80) && !text.contains('\u{1b}');
     assert!(fits(&story) && !story.contains("cannot run "), "{story}");
     let config = journal.join("defib.yaml");
     for command in commands {
@@ -298,7 +292,7 @@ fn fits_on_a_terminal(arguments: &[&str], commands: &[&str]) {
         let asked = asking.arg("--config").arg(&config).arg(command).args(more).output();
         let (code, said, complained) = said(asked.unwrap());
         assert_eq!(code, expected, "{command}: {said}{complained}");
-        assert!(fits(&said) && rows(&said) <= most, "{command}: {said}");
+        assert!(fits(&said) && said.lines().count() <= most, "{command}: {said}");
         assert!(said.contains("✗ OUTAGE model for ") && said.contains("  why     "), "{command}: {said}");
     }
 }

@@ -91,8 +91,7 @@ fn every_sentence_rests_on_rows_that_are_there() {
             assert!(!cited.is_empty() && cited.iter().all(|row| rows.contains(row)), "{story:?}: {one}");
         }
         let (_, told, _) = defib(&journal, &["report"]);
-        // A command is never broken, so a very long one has a longer line to itself.
-        assert!(told.lines().all(|line| line.chars().count() <= 80 || line.trim_start().starts_with('`')), "{told}");
+        assert!(told.lines().all(|line| line.chars().count() <= 80), "{told}");
         let body = told.split("\n---\n").next().unwrap();
         let sentences = body.split("\n\n").filter(|part| part.starts_with("- ")).flat_map(|part| part.split("\n- "));
         for sentence in sentences {

@@ -52,11 +52,11 @@ impl Looks {
 
     fn words(self) -> &'static str {
         match self {
-            Looks::Down => "The API fails for minutes",
-            Looks::Flapping => "The API fails again and again",
+            Looks::Down => "the API fails for minutes",
+            Looks::Flapping => "the API fails again and again",
             Looks::Refused => "the API answers, but requests are refused",
-            Looks::Brief => "The API fails for some seconds",
-            Looks::Unnoticed => "The API works all the time",
+            Looks::Brief => "the API fails for some seconds",
+            Looks::Unnoticed => "the API works all the time",
         }
     }
 }

@@ -114,18 +114,15 @@ pub(super) fn boxed(title: Line, lines: Vec<Line>, foot: Line, width: usize) -> 
     [edge("╭", title, "╮")].into_iter().chain(inside).chain([edge("╰", foot, "╯")]).collect()
 }
 
-/// A text in lines of this width. Commands stand out and lose their backticks, so that people can copy them. One that
-/// is longer than a line goes on after a backslash.
+/// A text in lines of this width. Commands stand out and lose their backticks, so that people can copy them.
 pub(super) fn prose(text: &str, style: Style, width: usize) -> Vec<Line> {
-    let (mut command, mut quoted) = (false, false);
+    let mut command = false;
     let mut styled = |text: String| {
         let mut spans = Vec::new();
         for (number, part) in text.split('`').enumerate() {
             command ^= number > 0;
-            quoted = command && quoted != (part.matches('\'').count() % 2 == 1);
             spans.push(span(part, if command { COMMAND } else { style }));
         }
-        spans.extend((command && !quoted).then(|| span(" \\", COMMAND)));
         Line::from(spans)
     };
     wrap(&escaped(text), 0, width.saturating_sub(2).max(1)).into_iter().map(&mut styled).collect()

@@ -202,7 +202,7 @@ fn head(watch: &Watch, state: Option<&State>, now: Instant, width: usize) -> Lin
             let text = format!(" STALE: what follows is {age} old {}", model.unwrap_or_default());
             return line(format!("{text:<width$}"), BADGE.fg(Color::Red));
         }
-        _ => return line(" No data", BOLD),
+        _ => return line(" no data", BOLD),
     };
     let mut left = vec![line(" defib ", BOLD)];
     left.extend(model.map(|text| line(text, BADGE.fg(Color::Magenta))));

@@ -184,8 +184,8 @@ fn tame(text: &str) -> String {
 }
 
 /// Breaks a line of more than `columns` characters before the word that does not fit. A word that is longer than a line
-/// is split. A command in backticks is never broken, so that people can copy it: it gets less indentation, and if that
-/// is not enough, a longer line.
+/// is split. A command in backticks stays on one line, so that people can copy it, if need be with less indentation. A
+/// longer one is [`continued`].
 pub fn wrap(text: &str, indent: usize, columns: usize) -> Vec<String> {
     let mut rest = tame(text).trim_end().to_owned();
     let mut lines = Vec::new();
@@ -198,7 +198,10 @@ pub fn wrap(text: &str, indent: usize, columns: usize) -> Vec<String> {
             if is_command { (full..rest.len()).find(is_break).unwrap_or(rest.len()) } else { fit.unwrap_or(full) };
         let line = rest[..end].trim_end();
         let over = line.chars().count().saturating_sub(columns);
-        lines.push(line.strip_prefix(&" ".repeat(over)).unwrap_or(line).to_owned());
+        match line.strip_prefix(&" ".repeat(over)) {
+            Some(line) => lines.push(line.to_owned()),
+            None => lines.extend(continued(line, indent, columns)),
+        }
         if end == rest.len() {
             return lines;
         }
@@ -206,6 +209,37 @@ pub fn wrap(text: &str, indent: usize, columns: usize) -> Vec<String> {
     }
     lines.push(rest);
     lines
+}
+
+/// A command on several lines, which a shell runs as printed: each ends with a backslash. A text in quotation marks is
+/// broken only if it is longer than a line. That is a patch, in which YAML takes a line break for a blank.
+fn continued(command: &str, indent: usize, columns: usize) -> Vec<String> {
+    let (width, margin) = (|text: &str| text.chars().count(), " ".repeat(indent + 2));
+    let room = columns.saturating_sub(margin.len() + 2).max(1);
+    let mut quote = None;
+    let is_blank = |letter: char| {
+        quote = if matches!(letter, '\'' | '"') && quote.is_none_or(|open| open == letter) {
+            quote.xor(Some(letter))
+        } else {
+            quote
+        };
+        letter == ' ' && quote.is_none()
+    };
+    let begins = command.len() - command.trim_start().len();
+    let (mut lines, mut line) = (Vec::new(), command[..begins].to_owned());
+    for argument in command[begins..].split(is_blank) {
+        let words: Vec<&str> = if width(argument) > room { argument.split(' ').collect() } else { vec![argument] };
+        for (place, word) in words.into_iter().enumerate() {
+            if !line.trim().is_empty() && width(&line) + width(word) + 3 > columns {
+                lines.push(std::mem::replace(&mut line, margin.clone()) + if place == 0 { " \\" } else { "" });
+            }
+            line.extend([if line.trim().is_empty() { "" } else { " " }, word]);
+        }
+    }
+    lines.push(line);
+    // A single word may still be too long.
+    let split = |line: String| Vec::from_iter(line.chars()).chunks(columns).map(String::from_iter).collect::<Vec<_>>();
+    lines.into_iter().flat_map(split).collect()
 }
 
 /// Whether `at` lies in a command in backticks. Text from outside may have backticks, too, so their reach is limited.
@@ -220,17 +254,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_is_never_broken() {
+    fn a_command_that_fits_on_a_line_is_not_broken() {
         let text = "On Proxmox, if it has less than it needs: `qm set 101 --memory 5120`, then `qm reboot 101`.";
         let lines = wrap(text, 4, 60);
         assert_eq!(lines[0], "On Proxmox, if it has less than it needs:");
         assert_eq!(lines[1], "    `qm set 101 --memory 5120`, then `qm reboot 101`.");
         let around = |words| wrap(&format!("then run `{}end`, and wait", "word ".repeat(words)), 10, 60);
         assert_eq!(around(10), ["then run", &format!("    `{}end`,", "word ".repeat(10)), "          and wait"]);
-        assert_eq!(around(30), ["then run", &format!("          `{}end`,", "word ".repeat(30)), "          and wait"]);
-        assert_eq!(rows(&around(30)), 5);
+        let long = around(30);
+        assert!(long.len() > 2 && long.iter().all(|line| line.len() <= 60), "{long:#?}");
         let no_command = around(100);
         assert!(no_command.len() > 2 && no_command.iter().all(|line| line.len() <= 60), "{no_command:#?}");
+    }
+
+    #[test]
+    fn a_shell_takes_a_continued_command_as_it_was_meant() {
+        let patch = format!("{{{}z: 1}}", "key: value, ".repeat(9));
+        let command = format!("printf '%s|' {} ' 192.0.2.100/' '{patch}'", ["word"; 12].join(" "));
+        let lines = wrap(&format!("  Run `{command}`."), 4, 60);
+        assert!(lines.len() > 3 && lines.iter().all(|line| line.len() <= 60), "{lines:#?}");
+        let text = lines.join("\n");
+        let ran = std::process::Command::new("sh").args(["-c", text.split('`').nth(1).unwrap()]).output().unwrap();
+        let arguments = String::from_utf8(ran.stdout).unwrap().replace("\n      ", " ");
+        assert_eq!(arguments, format!("{} 192.0.2.100/|{patch}|", "word|".repeat(12)));
     }
 
     #[test]
