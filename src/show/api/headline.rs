@@ -7,7 +7,7 @@ mod doing;
 mod sentence;
 mod steps;
 
-use defib_engine::diagnosis;
+use defib_engine::diagnosis::{self, Part};
 use defib_engine::finding::{Class, FindingKey};
 use defib_engine::incident::Incident;
 use defib_engine::status::{Finding, Status};
@@ -131,6 +131,16 @@ fn root(status: &Status) -> Option<&FindingKey> {
 /// What must be repaired besides the root, by finding. Outages are left out: the first sentence already names them.
 fn others<'a>(status: &'a Status, root: &FindingKey) -> Vec<Vec<&'a FindingKey>> {
     let causes = status.causes().filter(|one| one.class != Class::Outage && !follows(status, &one.key, root));
+    // A kill frees memory, so that root is absent while what it killed is down.
+    let part = |key: &FindingKey| diagnosis::rule(key.rule).map(|rule| rule.part);
+    let killed =
+        |node| status.findings.iter().any(|one| part(&one.key) == Some(Part::ApiMemory) && one.key.subject == node);
+    let follows_kill = |key: &FindingKey| {
+        part(root) == Some(Part::Memory)
+            && matches!(part(key), Some(Part::ApiMemory | Part::Api))
+            && killed(key.subject.clone())
+    };
+    let causes = causes.filter(|one| !follows_kill(&one.key));
     let by_finding = grouped(causes.map(|one| (one.key.rule, &one.key)));
     by_finding.into_iter().map(|(_, alike)| alike).take(ALSO_MAX).collect()
 }

@@ -23,6 +23,8 @@ enum Part {
     List(List),
     /// The forms of a part that may get shorter; the one that is shown is last.
     Shrinking(Vec<Vec<String>>),
+    /// The same for a part that gives way last. Its shortest form stays.
+    Yielding(Vec<Vec<String>>),
     /// The line that says what is missing, and which command shows it.
     Missing(String),
 }
@@ -66,6 +68,18 @@ impl Page {
         }
         let first = wrap(text, indent, COLUMNS - 2).into_iter().take(1);
         self.parts.push(Part::Line(first.map(|line| line + " …").collect()));
+    }
+
+    /// Adds a text that loses its last lines, down to so many, if nothing else can go.
+    pub(crate) fn yielding(&mut self, text: &str, indent: usize, least: usize) {
+        let narrow = wrap(text, indent, COLUMNS - 2);
+        let cut = |count: usize| {
+            let mut lines = narrow[..count].to_vec();
+            lines.last_mut().into_iter().for_each(|last| last.push_str(" …"));
+            lines
+        };
+        let whole = wrap(text, indent, COLUMNS);
+        self.parts.push(Part::Yielding((least..whole.len().min(narrow.len())).map(cut).chain([whole]).collect()));
     }
 
     /// Adds a table with several forms, the longest first. After the shortest it is left out.
@@ -121,7 +135,12 @@ impl Page {
                 return true;
             }
         }
-        self.parts.iter_mut().any(|part| if let Part::Shrinking(forms) = part { forms.pop().is_some() } else { false })
+        let shrinks = |part: &mut Part| if let Part::Shrinking(forms) = part { forms.pop().is_some() } else { false };
+        let yields = |part: &mut Part| match part {
+            Part::Yielding(forms) => forms.len() > 1 && forms.pop().is_some(),
+            _ => false,
+        };
+        self.parts.iter_mut().any(shrinks) || self.parts.iter_mut().any(yields)
     }
 
     /// `2 risks, 5 playbooks`; empty if everything is shown.
@@ -143,7 +162,7 @@ impl Part {
     fn lines(&self, missing: &str) -> Vec<String> {
         match self {
             Part::Line(lines) => lines.clone(),
-            Part::Shrinking(forms) => forms.last().cloned().unwrap_or_default(),
+            Part::Shrinking(forms) | Part::Yielding(forms) => forms.last().cloned().unwrap_or_default(),
             Part::List(list) if list.entries.is_empty() => Vec::new(),
             Part::List(list) => {
                 let heading =

@@ -27,6 +27,8 @@ pub(crate) use tree::Branch;
 const CHECK_LINES: usize = 30;
 /// The column at which the text after a label begins.
 const TEXT_AT: usize = 10;
+/// The cause keeps so many lines on a full screen. `explain` has all of it.
+const WHY_LINES_MIN: usize = 2;
 /// How many of the risks that one look cannot judge are named.
 const UNCHECKED_NAMED: usize = 6;
 
@@ -49,7 +51,7 @@ impl State {
         page.line(&self.sentence());
         self.headline.affected.iter().for_each(|who| page.hanging(&labelled("affects", who, defib), TEXT_AT));
         if let Some(why) = self.why() {
-            page.hanging(&labelled("why", &why, defib), TEXT_AT);
+            page.yielding(&labelled("why", &why, defib), TEXT_AT, WHY_LINES_MIN);
         }
         self.headline.also.iter().for_each(|also| page.hanging(&labelled("also", also, defib), TEXT_AT));
         let numbered = self.headline.next.len() > 1;
@@ -73,7 +75,7 @@ impl State {
 
     /// The workers, what changed before, whom to call, and where the cluster's own instructions are.
     fn around(&self, page: &mut Page) {
-        self.unsteady_workers().iter().for_each(|workers| page.clipped(&format!("  workers {workers}"), TEXT_AT));
+        self.unsteady_workers().iter().for_each(|workers| page.yielding(&format!("  workers {workers}"), TEXT_AT, 0));
         self.headline.changed.iter().for_each(|changed| page.clipped(&format!("  changed {changed}"), TEXT_AT));
         // People copy an address.
         self.headline

@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "{node} is short of memory",
     next: &[
         MORE,
-        "Begin with a node whose API server does not run. Go on only when `defib check` shows `✓ ok` for its etcd and its API server. To see who uses the memory now: `talosctl -n {address} processes --sort rss`.",
+        "Begin where the API server is down. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n {address} processes --sort rss`.",
         REQUEST,
     ],
     without_talos: &[],
