@@ -298,8 +298,8 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is short of memory'
           description: |-
             Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
-            Begin with a node whose API server does not run. Go on only when `defib check` shows `✓ ok` for its etcd and its API server. To see who uses the memory now: `talosctl -n ADDRESS processes --sort rss`.
-            Then raise the API server's memory request, so that the kernel kills other pods first: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. This restarts it. Stay below its limit, if it has one. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.
+            Begin where the API server is down. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n ADDRESS processes --sort rss`.
+            Then raise the API server's memory request. This restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
       - alert: ControlPlaneMachineDiskFull
@@ -695,7 +695,7 @@ groups:
           summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
             Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
-            Then raise the API server's memory request, so that the kernel kills other pods first: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. This restarts it. Stay below its limit, if it has one. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.
+            Then raise the API server's memory request. This restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.
             If the API server reached its own memory limit, raise that: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-oom-killed
 

@@ -142,7 +142,9 @@ fn screens_agree(live: &State, folded: &State, when: &str) {
     let screen = picture::status(live, &[], "defib", 22);
     assert!(crate::report::rows(&screen) <= 22, "{when}:\n{}", screen.join("\n"));
     let first_lines = live.headline.affected.iter().chain(&live.headline.next);
-    assert!(first_lines.into_iter().all(|text| flat(&screen.join(" ")).contains(&flat(text))), "{when}: {screen:#?}");
+    // As a shell reads a command that is continued.
+    let shown = flat(&screen.join("\n").replace("\\\n", ""));
+    assert!(first_lines.into_iter().all(|text| shown.contains(&flat(text))), "{when}: {screen:#?}");
     assert_eq!(live.headline.affected.is_some(), level != Level::Well, "{when}");
     // Their reasons have figures, which are those of the row's own moment.
     let playbooks = |screen: &str| {

@@ -47,6 +47,8 @@ async fn slow_way(here: TcpStream, to: SocketAddr) -> std::io::Result<()> {
     Ok(())
 }
 
+const NO_NODES: &[u8] = br#"{"columnDefinitions":[{"name":"Name"},{"name":"Status"}],"rows":[]}"#;
+
 /// A healthy API server behind a slow network, on a thread that never stands still.
 fn server(authority: &Authority) -> u16 {
     let acceptor = authority.server(LOOPBACK, 2100);
@@ -67,8 +69,9 @@ fn server(authority: &Authority) -> u16 {
                 let acceptor = acceptor.clone();
                 tokio::spawn(async move {
                     let Ok(stream) = acceptor.accept(stream).await else { return };
-                    let ok = |_: Request<_>| async {
-                        Ok::<_, Infallible>(Response::new(Full::new(Bytes::from_static(ANSWER))))
+                    let ok = |request: Request<_>| async move {
+                        let answer = if request.uri().path() == "/api/v1/nodes" { NO_NODES } else { ANSWER };
+                        Ok::<_, Infallible>(Response::new(Full::new(Bytes::from_static(answer))))
                     };
                     let serve = hyper::server::conn::http1::Builder::new();
                     let _ = serve.serve_connection(TokioIo::new(stream), service_fn(ok)).await;

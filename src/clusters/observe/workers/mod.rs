@@ -147,11 +147,11 @@ impl Workers {
         self.known().roll.hear_leases(leases.max_by_key(Vec::len), now);
         let plane = self.well();
         if let Some(plane) = plane {
-            self.list(plane, now, began + deadline / 3).await;
+            self.list(plane, now, began + deadline / 2).await;
         }
         self.known().roll.call(now);
         if let Some(plane) = plane {
-            self.describe(plane, now, began + deadline / 2).await;
+            self.describe(plane, now, began + deadline * 2 / 3).await;
         }
         tokio::join!(self.visit(plane, now, began + deadline), self.look_beneath(now, began + deadline));
         let known = self.known();

@@ -66,6 +66,8 @@ pub(super) fn cause(status: &Status) -> Option<(String, Sure)> {
 /// Trouble of workers opens no incident, and only its evidence has their names. So it stands in the place of a cause.
 fn of_workers(status: &Status) -> Option<(String, Sure)> {
     let is_theirs = |rule: &&Rule| rule.reads.contains(&ProbeKind::Workers);
+    // The steps are those of the first risk, and the cause must fit them.
+    diagnosis::rule(super::root(status)?.rule).filter(is_theirs)?;
     let open = level::present(status).filter_map(|one| Some((diagnosis::rule(one.key.rule).filter(is_theirs)?, one)));
     let (rule, first) = open.min_by_key(|(rule, _)| rule.ill == Ill::Aside)?;
     let evidence = first.evidence(status.now);

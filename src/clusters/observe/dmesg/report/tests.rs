@@ -54,7 +54,7 @@ fn a_table_names_who_used_the_machine_and_whom_the_kernel_kills_first() {
 fn the_kill_of_a_real_api_server_becomes_advice_with_its_figures() {
     let said = defib_engine::diagnosis::memory::advice("cp1", &read(&[LAB])[0], 768 * MIB);
     let users = "API server 487, etcd 72, kubelet 31, controller manager 20, others 24";
-    assert_eq!(said, format!("Give cp1 more memory, 768 MiB → 1408 MiB: {users}"));
+    assert_eq!(said, format!("Give cp1 more memory, 768 MiB → 1280 MiB: {users}"));
 }
 
 #[test]
