@@ -9,6 +9,9 @@ use super::{Scene, live};
 use crate::api::{Cell, Level};
 
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
+    // Without an API nobody reports, and what defib knows of the workers is old.
+    let known = !matches!(scene.state.headline.state, Level::Outage | Level::Unknown);
+    let workers = scene.state.workers.as_ref().filter(|_| known);
     let inside = html! {
         div.scroll tabindex="0" role="group" aria-label="Layers by node" {
             table.grid {
@@ -25,7 +28,7 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
                 }
             }
         }
-        @if let Some(workers) = &scene.state.workers { p.quiet { "Workers: " (workers.line()) "." } }
+        @if let Some(workers) = workers { p.quiet { "Workers: " (workers.line()) "." } }
     };
     live("grid", "Where", &inside)
 }
