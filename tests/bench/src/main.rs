@@ -1,9 +1,9 @@
 //! `make bench`: defib's figures on real parts, as a table for people and one JSON file for programs.
 //!
 //! It raises labs of its own, one after the other, and takes them down: one without kubelets, on which faults are made
-//! many times (`detect`), and a whole one (`whole`). The engine alone (`engine`) and many clusters under one daemon
-//! (`fleet`) need neither a lab nor root. It judges nothing but the goals that are written beside the figures;
-//! docs/performance.md says what they mean. The machine is to do nothing else meanwhile.
+//! many times (`detect`), and a whole one (`whole`). The engine alone (`engine`), many clusters under one daemon
+//! (`fleet`) and a large cluster (`size`) need neither a lab nor root. It judges nothing but the goals that are written
+//! beside the figures; docs/performance.md says what they mean. The machine is to do nothing else meanwhile.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the command line's own edge")]
 
 mod daemon;
@@ -39,7 +39,7 @@ struct Cli {
     #[arg(long)]
     quick: bool,
     /// Only this part
-    #[arg(long, value_parser = ["detect", "engine", "fleet", "whole"])]
+    #[arg(long, value_parser = ["detect", "engine", "fleet", "size", "whole"])]
     only: Option<String>,
     /// For `fleet`: so many clusters under one daemon
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=500))]
@@ -90,6 +90,9 @@ fn run(cli: Cli) -> Result<(), Trouble> {
     }
     if wanted("fleet") {
         figures.extend(fleet::measure(cli.clusters, Duration::from_secs(if cli.quick { 10 } else { 60 }), say)?);
+    }
+    if wanted("size") {
+        figures.extend(fleet::size::measure(Duration::from_secs(if cli.quick { 20 } else { 120 }), say)?);
     }
     if wanted("whole") {
         figures.extend(whole::measure(Duration::from_secs(if cli.quick { 20 } else { 120 }), say)?);

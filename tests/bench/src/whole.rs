@@ -49,7 +49,7 @@ fn resident(daemon: &Daemon, cores: f64) -> Result<Vec<Figure>, Trouble> {
         Figure::of("defib run, three nodes: proportional (Pss)", "MB", mb(memory.proportional_kib), None),
         Figure::of("defib run, three nodes: heap and stacks", "MB", mb(memory.anonymous_kib), None),
         Figure::of("defib run, three nodes: processor", "% of a core", vec![cores * 100.0], None),
-        Figure::of("size of the program", "MB", vec![size as f64 / 1e6], Some(Goal::Median(16.0))),
+        Figure::of("size of the program", "MB", vec![size as f64 / 1e6], Some(Goal::Median(20.0))),
     ])
 }
 

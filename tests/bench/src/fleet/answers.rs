@@ -6,7 +6,9 @@
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::swarm::Place;
+use serde_json::json;
+
+use super::swarm::{Place, Shape};
 
 /// A real etcd's figures without what nobody here reads, which is most of them.
 const FIGURES: &str = include_str!("../../../expositions/etcd-3.6.16.txt");
@@ -16,6 +18,11 @@ const FIGURES_BYTES: usize = 134_000;
 const KERNEL_LINES: u64 = 900;
 /// Its applied index grows by so many a second.
 const ENTRIES_A_SECOND: u64 = 10;
+/// Where Kubernetes keeps the nodes' leases, and after how many seconds a kubelet renews its own.
+const LEASES: &str = "/registry/leases/kube-node-lease/";
+const RENEWED_EVERY_S: u64 = 10;
+/// So many leases does defib ask for at once.
+const PAGE: usize = 180;
 const SERVICES: [&str; 8] = ["apid", "containerd", "cri", "etcd", "kubelet", "machined", "trustd", "udevd"];
 const PODS: [&str; 5] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-flannel", "kube-proxy"];
 
@@ -69,7 +76,7 @@ impl AsRef<[u8]> for Message {
 }
 
 /// The answer's messages, framed; none where a control plane knows no such call.
-pub(super) fn grpc(path: &str, question: &[u8], place: Place) -> Option<Vec<u8>> {
+pub(super) fn grpc(path: &str, question: &[u8], place: Place, shape: Shape) -> Option<Vec<u8>> {
     let (service, call) = path.trim_start_matches('/').split_once('/')?;
     let message = match service {
         "machine.MachineService" => {
@@ -86,12 +93,12 @@ pub(super) fn grpc(path: &str, question: &[u8], place: Place) -> Option<Vec<u8>>
         }
         "cosi.resource.State" if call == "Watch" => Message::default().bytes(1, all_was_sent()),
         "cosi.resource.State" => Message::default().bytes(1, resource(question, place)?),
-        _ => etcd(call, place)?,
+        _ => etcd(call, question, place, shape)?,
     };
     Some(message.framed())
 }
 
-fn etcd(call: &str, Place { cluster, node }: Place) -> Option<Message> {
+fn etcd(call: &str, question: &[u8], Place { cluster, node }: Place, shape: Shape) -> Option<Message> {
     let member = |node: u8| 0xab00 + u64::from(node);
     let index = since_1970().as_secs() * ENTRIES_A_SECOND;
     let header = Message::default().number(1, 0xc0_ffee + u64::from(cluster)).number(2, member(node)).number(3, index);
@@ -101,15 +108,61 @@ fn etcd(call: &str, Place { cluster, node }: Place) -> Option<Message> {
             let status = answer.bytes(2, "3.6.16").number(3, 60 << 20).number(4, member(1)).number(5, index);
             status.number(6, 7).number(7, index).number(9, 40 << 20).bytes(11, "3.6.0").number(12, 8 << 30)
         }
-        "MemberList" => answer.each(1..=3, |list, node| {
+        "MemberList" => answer.each(1..=shape.planes, |list, node| {
             let [peers, clients] =
                 [2380, 2379].map(|port| format!("https://{}:{port}", Place { cluster, node }.address()));
             let about = Message::default().number(1, member(node)).bytes(2, format!("cp{node}"));
             list.bytes(2, about.bytes(3, peers).bytes(4, clients))
         }),
-        "Range" | "Alarm" => answer,
+        "Range" => leases(answer, question, shape),
+        "Alarm" => answer,
         _ => return None,
     })
+}
+
+/// The names of all nodes, in the order of their keys.
+fn names(Shape { planes, workers }: Shape) -> impl Iterator<Item = String> {
+    (1..=planes).map(|node| format!("cp{node}")).chain((1..=workers).map(|worker| format!("worker-{worker:04}")))
+}
+
+/// A page of the nodes' leases, if the question begins at one of their keys. No other key exists.
+fn leases(answer: Message, question: &[u8], shape: Shape) -> Message {
+    // Behind gRPC's five bytes come the number of the first field, its length and the key.
+    let from = question.get(6).and_then(|length| question.get(7..7 + usize::from(*length)));
+    let Some(from) = from.filter(|from| from.starts_with(LEASES.as_bytes())) else { return answer };
+    let mut keys = names(shape).map(|name| format!("{LEASES}{name}")).filter(|key| key.as_bytes() >= from);
+    let revision = since_1970().as_secs() / RENEWED_EVERY_S;
+    let lease = |key| Message::default().bytes(1, key).number(2, 1).number(3, revision).number(4, revision);
+    let page = answer.each(keys.by_ref().take(PAGE), |page, key| page.bytes(2, lease(key)));
+    page.number(3, keys.next().is_some().into())
+}
+
+/// What an API server answers to `kubectl get nodes -o wide`.
+pub(super) fn nodes(place: Place, shape: Shape) -> String {
+    let columns = ["Name", "Status", "Roles", "Age", "Version", "Internal-IP", "External-IP", "OS-Image"];
+    let columns: Vec<_> =
+        columns.iter().chain(&["Kernel-Version", "Container-Runtime"]).map(|name| json!({ "name": name })).collect();
+    let row = |(name, number): (String, u32)| {
+        let (role, address) = match u8::try_from(number) {
+            Ok(node) if node <= shape.planes => ("control-plane", Place { node, ..place }.address()),
+            _ => ("<none>", (0x7f09_0000 + number).into()),
+        };
+        let cells = json!([
+            name,
+            "Ready",
+            role,
+            "90d",
+            "v1.34.4",
+            address,
+            "<none>",
+            "Talos (v1.13.2)",
+            "6.18.0-talos",
+            "containerd://2.2.0"
+        ]);
+        json!({ "cells": cells, "object": null })
+    };
+    let rows: Vec<_> = names(shape).zip(1..).map(row).collect();
+    json!({ "kind": "Table", "columnDefinitions": columns, "rows": rows }).to_string()
 }
 
 fn talos(call: &str, place: Place) -> Option<Message> {

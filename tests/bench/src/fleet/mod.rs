@@ -6,6 +6,7 @@
 //! neither root nor the lab.
 
 mod answers;
+pub(crate) mod size;
 mod swarm;
 
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use crate::daemon::{Daemon, program};
 use crate::figure::{Figure, Goal};
 use crate::trouble::{Trouble, wait};
 use crate::{http, proc};
-use swarm::Swarm;
+use swarm::{Shape, Swarm};
 
 /// Where the daemon is asked.
 const LISTENS: ([u8; 4], u16) = ([127, 0, 0, 1], 9872);
@@ -37,16 +38,10 @@ const TIMED: usize = 10;
 /// Watches so many clusters, and measures over this time once all of them are known.
 pub(crate) fn measure(clusters: u16, span: Duration, say: fn(&str)) -> Result<Vec<Figure>, Trouble> {
     let folder = Folder::new()?;
-    let swarm = Swarm::start(&folder.0, clusters)?;
-    let config = folder.0.join("defib.yaml");
-    std::fs::write(&config, swarm.config(LISTENS.into())).map_err(Trouble::file(&config))?;
+    let swarm = Swarm::start(&folder.0, clusters, Shape::USUAL)?;
     say(&format!("lets defib run watch {clusters} clusters on the loopback"));
     let began = Instant::now();
-    let mut daemon = Daemon::by(Command::new(program()?), &config, &folder.0.join("log"))?;
-    wait("every cluster to be known", KNOWN_WITHIN, Duration::from_secs(1), || {
-        daemon.check()?;
-        Ok((healthy().unwrap_or_default() == usize::from(clusters)).then_some(()))
-    })?;
+    let daemon = watching(&folder, &swarm, ("\"verdict\":\"healthy\"", clusters))?;
     let known = began.elapsed();
     say(&format!("all are known after {:.0} s; measures for {} s", known.as_secs_f64(), span.as_secs()));
     let (ill, spent, own) =
@@ -78,6 +73,18 @@ pub(crate) fn measure(clusters: u16, span: Duration, say: fn(&str)) -> Result<Ve
     ])
 }
 
+/// A daemon beside the swarm, once its status has these words so many times.
+fn watching(folder: &Folder, swarm: &Swarm, (words, times): (&str, u16)) -> Result<Daemon, Trouble> {
+    let config = folder.0.join("defib.yaml");
+    std::fs::write(&config, swarm.config(LISTENS.into())).map_err(Trouble::file(&config))?;
+    let mut daemon = Daemon::by(Command::new(program()?), &config, &folder.0.join("log"))?;
+    wait("every cluster to be known", KNOWN_WITHIN, Duration::from_secs(1), || {
+        daemon.check()?;
+        Ok((ask("/api/v1/status").unwrap_or_default().matches(words).count() == usize::from(times)).then_some(()))
+    })?;
+    Ok(daemon)
+}
+
 /// Where the journal and the certificates are, until it is dropped.
 struct Folder(PathBuf);
 
@@ -100,11 +107,6 @@ fn ask(path: &str) -> Result<String, Trouble> {
     let answer = http::get(SocketAddr::from(LISTENS), path, ANSWER);
     let (_, body) = answer.map_err(|source| Trouble::Ask { who: format!("defib's {path}"), source })?;
     Ok(String::from_utf8_lossy(&body).into_owned())
-}
-
-/// Clusters of which the daemon says that they are well.
-fn healthy() -> Result<usize, Trouble> {
-    Ok(ask("/api/v1/status")?.matches("\"verdict\":\"healthy\"").count())
 }
 
 /// Probes so far that ended in anything else than health.
@@ -150,7 +152,7 @@ mod tests {
     #[test]
     fn everything_that_can_be_asked_of_a_swarm_is_well() {
         let folder = Folder::new().expect("a folder");
-        let swarm = Swarm::start(&folder.0, 3).expect("a swarm");
+        let swarm = Swarm::start(&folder.0, 3, Shape { workers: 200, ..Shape::USUAL }).expect("a swarm");
         let config = folder.0.join("defib.yaml");
         std::fs::write(&config, swarm.config(LISTENS.into())).expect("a file");
         let read = defib::compose::read(&config, |folder| defib::playbook::load(defib::playbook::SHIPPED, folder));

@@ -1,4 +1,4 @@
-//! Many control planes that are well, in one thread: each has three nodes and a virtual address of its own on the
+//! Many control planes that are well, in one thread: each has its nodes and a virtual address of its own on the
 //! loopback.
 //!
 //! One port serves everything: by its path a question is for an API server, an etcd or Talos, and by the address that
@@ -35,11 +35,23 @@ const VERSION: &[u8] = b"{\"gitVersion\": \"v1.34.4\"}";
 /// Clusters that share the second byte of their addresses.
 const A_ROW: u16 = 250;
 
+/// The nodes of each cluster.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shape {
+    pub(super) planes: u8,
+    /// They are known to etcd and the API servers, and answer nothing themselves.
+    pub(super) workers: u16,
+}
+
+impl Shape {
+    pub(super) const USUAL: Shape = Shape { planes: 3, workers: 0 };
+}
+
 /// A node of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Place {
     pub(super) cluster: u16,
-    /// 1 to 3; the last byte of its address.
+    /// From 1; the last byte of its address.
     pub(super) node: u8,
 }
 
@@ -64,9 +76,10 @@ impl Place {
 /// The last byte of a virtual address.
 const VIP: u8 = 100;
 
-/// How long each etcd waited between two questions for its status.
+/// How long each etcd waited between two questions for its status, and how many questions came in all.
 #[derive(Debug, Default)]
 struct Cadence {
+    questions: u64,
     last: HashMap<Place, Instant>,
     waits_ms: Vec<f64>,
 }
@@ -76,16 +89,17 @@ struct Cadence {
 pub(super) struct Swarm {
     folder: PathBuf,
     clusters: u16,
+    shape: Shape,
     port: u16,
     cadence: Arc<Mutex<Cadence>>,
 }
 
 impl Swarm {
     /// Starts to answer; the certificates for whoever asks are written to a folder.
-    pub(super) fn start(folder: &Path, clusters: u16) -> Result<Self, Trouble> {
+    pub(super) fn start(folder: &Path, clusters: u16, shape: Shape) -> Result<Self, Trouble> {
         let authority = Authority::new()?;
         authority.write(folder)?;
-        let acceptors = authority.acceptors(clusters)?;
+        let acceptors = authority.acceptors(clusters, shape)?;
         let listener = std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).map_err(Trouble::file("a port"))?;
         let port = listener.local_addr().map_err(Trouble::file("a port"))?.port();
         listener.set_nonblocking(true).map_err(Trouble::file("a port"))?;
@@ -93,8 +107,8 @@ impl Swarm {
         let runtime = runtime.map_err(Trouble::file("an event loop"))?;
         let cadence = Arc::new(Mutex::new(Cadence::default()));
         let told = Arc::clone(&cadence);
-        std::thread::spawn(move || runtime.block_on(serve(listener, acceptors, told)));
-        Ok(Self { folder: folder.to_owned(), clusters, port, cadence })
+        std::thread::spawn(move || runtime.block_on(serve(listener, acceptors, shape, told)));
+        Ok(Self { folder: folder.to_owned(), clusters, shape, port, cadence })
     }
 
     /// A configuration of defib that watches all of it.
@@ -104,7 +118,7 @@ impl Swarm {
         let cluster = |cluster: u16| {
             let address = |node| Place { cluster, node }.address();
             let node = |node| format!("      - {{ name: cp{node}, address: {} }}\n", address(node));
-            let nodes: String = (1..=3).map(node).collect();
+            let nodes: String = (1..=self.shape.planes).map(node).collect();
             format!(
                 "  - name: c{cluster:03}
     vip: {}:{port}
@@ -125,9 +139,19 @@ impl Swarm {
     pub(super) fn waits_ms(&self) -> Vec<f64> {
         std::mem::take(&mut self.cadence.lock().unwrap_or_else(PoisonError::into_inner).waits_ms)
     }
+
+    /// How many questions came since this was asked last.
+    pub(super) fn questions(&self) -> u64 {
+        std::mem::take(&mut self.cadence.lock().unwrap_or_else(PoisonError::into_inner).questions)
+    }
 }
 
-async fn serve(listener: std::net::TcpListener, acceptors: HashMap<Place, TlsAcceptor>, cadence: Arc<Mutex<Cadence>>) {
+async fn serve(
+    listener: std::net::TcpListener,
+    acceptors: HashMap<Place, TlsAcceptor>,
+    shape: Shape,
+    cadence: Arc<Mutex<Cadence>>,
+) {
     let Ok(listener) = TcpListener::from_std(listener) else { return };
     let figures = Bytes::from(answers::figures());
     loop {
@@ -136,14 +160,14 @@ async fn serve(listener: std::net::TcpListener, acceptors: HashMap<Place, TlsAcc
         let Some((place, acceptor)) = place.and_then(|place| Some((place, acceptors.get(&place)?.clone()))) else {
             continue;
         };
-        tokio::spawn(connection(stream, acceptor, place, figures.clone(), Arc::clone(&cadence)));
+        tokio::spawn(connection(stream, acceptor, (place, shape), figures.clone(), Arc::clone(&cadence)));
     }
 }
 
 async fn connection(
     stream: TcpStream,
     acceptor: TlsAcceptor,
-    place: Place,
+    (place, shape): (Place, Shape),
     figures: Bytes,
     cadence: Arc<Mutex<Cadence>>,
 ) {
@@ -154,6 +178,7 @@ async fn connection(
         let (figures, cadence) = (figures.clone(), Arc::clone(&cadence));
         async move {
             let path = request.uri().path().to_owned();
+            cadence.lock().unwrap_or_else(PoisonError::into_inner).questions += 1;
             if path.ends_with("/Status") {
                 let mut cadence = cadence.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Some(last) = cadence.last.insert(place, Instant::now()) {
@@ -163,10 +188,11 @@ async fn connection(
             let plain = |body| Response::new(Full::new(body).with_trailers(ready(None)));
             Ok::<_, Infallible>(match path.as_str() {
                 "/metrics" => plain(figures),
+                "/api/v1/nodes" => plain(answers::nodes(place, shape).into()),
                 _ if !two => plain(Bytes::from_static(VERSION)),
                 _ => {
                     let question = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-                    said(answers::grpc(&path, &question, place))
+                    said(answers::grpc(&path, &question, place, shape))
                 }
             })
         }
@@ -228,7 +254,7 @@ impl Authority {
     }
 
     /// The server's side of every node, with a certificate of its own and one key for all.
-    fn acceptors(&self, clusters: u16) -> Result<HashMap<Place, TlsAcceptor>, Trouble> {
+    fn acceptors(&self, clusters: u16, shape: Shape) -> Result<HashMap<Place, TlsAcceptor>, Trouble> {
         let mut clients = RootCertStore::empty();
         clients.add(self.certificate.der().clone())?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -248,7 +274,7 @@ impl Authority {
             config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             Ok((place, TlsAcceptor::from(Arc::new(config))))
         };
-        let places = (0..clusters).flat_map(|cluster| (1..=3).map(move |node| Place { cluster, node }));
+        let places = (0..clusters).flat_map(|cluster| (1..=shape.planes).map(move |node| Place { cluster, node }));
         places.map(acceptor).collect()
     }
 }
