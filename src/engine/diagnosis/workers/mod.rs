@@ -58,7 +58,14 @@ fn shared(workers: &Workers, these: &[&Worker]) -> String {
         together(stopped).then(|| "stopped in the same minute".to_owned()),
     ];
     let shares: Vec<String> = shares.into_iter().flatten().collect();
-    if shares.is_empty() { String::new() } else { format!(". They {}", shares.join(", ")) }
+    match shares.join(", ") {
+        shares if shares.is_empty() => shares,
+        // Of the others nothing is known.
+        shares if workers.troubled.len() >= Workers::TROUBLED_MAX => {
+            format!(". At least {} of them {shares}", these.len())
+        }
+        shares => format!(". They {shares}"),
+    }
 }
 
 /// The placeholders in the steps of a finding about workers; `None`: it is about something else.
