@@ -13,6 +13,14 @@ use super::text::{Piece, clipped, cut, pieces};
 const CONTENT_MAX: usize = 2_000;
 const DESCRIPTION_MAX: usize = 4_096;
 const SUPPRESS_NOTIFICATIONS: u32 = 1 << 12;
+/// Discord may block a request whose user agent has another form.
+const USER_AGENT: &str = concat!("DiscordBot (defib, ", env!("CARGO_PKG_VERSION"), ")");
+
+/// The address with a version of the API. People copy it without one, and Discord then takes the deprecated version 6,
+/// which may give the wait after status 429 in milliseconds.
+pub(super) fn base(address: &str) -> String {
+    address.replacen("/api/webhooks/", "/api/v10/webhooks/", 1)
+}
 
 pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>) -> Post {
     let piece = |piece: Piece<'_>| match piece {
@@ -35,7 +43,9 @@ pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>) -> Post {
         "flags": if quiet { SUPPRESS_NOTIFICATIONS } else { 0 },
     });
     // Without this, Discord reports no error for a message that it has not saved.
-    Post { query: "wait=true".to_owned(), ..Post::json(&message) }
+    let mut post = Post { query: "wait=true".to_owned(), ..Post::json(&message) };
+    post.headers.push(("user-agent", USER_AGENT.to_owned()));
+    post
 }
 
 /// Text in which Markdown finds nothing.

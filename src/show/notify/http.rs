@@ -122,13 +122,12 @@ impl Address {
         read: impl FnOnce(Response<Incoming>) -> Read,
     ) -> Result<T, SendError> {
         let host = self.uri.authority().map(|authority| authority.as_str().to_owned()).unwrap_or_default();
-        let mut request = hyper::Request::builder()
-            .method(method)
-            .uri(self.path(&post))
-            .header(HOST, host)
-            .header(USER_AGENT, concat!("defib/", env!("CARGO_PKG_VERSION")));
-        if !post.headers.iter().any(|(name, _)| CONTENT_TYPE.as_str().eq_ignore_ascii_case(name)) {
-            request = request.header(CONTENT_TYPE, "text/plain; charset=utf-8");
+        let mut request = hyper::Request::builder().method(method).uri(self.path(&post)).header(HOST, host);
+        let agent = concat!("defib/", env!("CARGO_PKG_VERSION"));
+        for (usual, value) in [(USER_AGENT, agent), (CONTENT_TYPE, "text/plain; charset=utf-8")] {
+            if !post.headers.iter().any(|(name, _)| usual.as_str().eq_ignore_ascii_case(name)) {
+                request = request.header(usual, value);
+            }
         }
         for (name, value) in post.headers {
             request = request.header(name, value);

@@ -207,6 +207,7 @@ impl Files {
     async fn send(&self, to: &Receiver, posts: Vec<Post>) -> Result<String, SendError> {
         let base = match to.kind {
             Kind::Alertmanager => alertmanager::base(&self.url),
+            Kind::Discord => discord::base(&self.url),
             Kind::Telegram => telegram::base(&self.url),
             _ => self.url.clone(),
         };

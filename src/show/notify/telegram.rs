@@ -12,6 +12,8 @@ use super::text::{Piece, cut, pieces};
 const PATH: &str = "/sendMessage";
 /// A message has 4,096 characters at most, without its tags. The text takes 3,000.
 const TITLE_MAX: usize = 500;
+/// Telegram ignores further tags, and the link is the last one. A text that needs more is sent as code as a whole.
+const TAGS_MAX: usize = 100;
 
 /// The bot's address without the method, which [`post`] adds. People copy the address with it, too.
 pub(super) fn base(address: &str) -> String {
@@ -28,6 +30,10 @@ pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>, chat: &str)
     };
     let mut lines = vec![format!("<b>{}</b>", html(&cut(&notice.title, TITLE_MAX)))];
     lines.extend(notice.text.lines().map(|line| pieces(line).into_iter().map(piece).collect::<String>()));
+    if lines.concat().matches("</").count() >= TAGS_MAX {
+        lines.truncate(1);
+        lines.push(code(&notice.text));
+    }
     lines.extend(link.map(|url| anchor(url, LABEL)));
     let message = json!({
         "chat_id": chat,

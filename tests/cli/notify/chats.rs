@@ -54,6 +54,7 @@ fn the_longest_and_oddest_message_is_taken_and_one_step_further_is_refused() {
         ("discord", "/allowed_mentions", Value::Null),
         ("teams", "/attachments/0/contentType", Value::Null),
         ("telegram", "/text", json!("a < b")),
+        ("telegram", "/text", json!("<b>a</b>".repeat(101))),
         ("pagerduty", "/payload/source", json!("")),
     ] {
         let (_, sent) = services.asked(name).swap_remove(0);

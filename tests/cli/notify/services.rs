@@ -81,6 +81,7 @@ fn telegram(message: &Value) -> Judged {
     const UNPARSED: &str = "Bad Request: can't parse entities";
     must(message["chat_id"] == "-1001", "Bad Request: chat not found")?;
     must(message["parse_mode"] == "HTML", "Bad Request: unsupported parse_mode")?;
+    must(message["text"].to_string().matches("</").count() <= 100, "it would lose its last tags")?;
     let mut parts = message["text"].as_str().unwrap_or_default().split('<');
     let (mut shown, mut open) = (parts.next().unwrap_or_default().to_owned(), Vec::new());
     for part in parts {
@@ -115,6 +116,7 @@ fn pagerduty(event: &Value) -> Judged {
 pub(super) fn answer(sent: &Sent, busy: bool) -> (u16, String, String) {
     let body: Value = serde_json::from_str(&sent.body).unwrap_or_default();
     let is_json = sent.headers.get("content-type").is_some_and(|kind| kind == "application/json");
+    let is_bot = sent.headers.get("user-agent").is_some_and(|agent| agent.starts_with("DiscordBot ("));
     let judged = |judge: fn(&Value) -> Judged| must(is_json, "invalid_payload").and_then(|()| judge(&body));
     let (plain, wait) =
         (|status, text: &str| (status, String::new(), text.to_owned()), format!("retry-after: {WAIT_S}\r\n"));
@@ -122,7 +124,8 @@ pub(super) fn answer(sent: &Sent, busy: bool) -> (u16, String, String) {
     match sent.path.replace(SECRET, "SECRET").as_str() {
         "/slack/SECRET" | "/teams/invoke?sig=SECRET" | "/pagerduty/v2/enqueue" if busy => (429, wait, String::new()),
         "/slack/SECRET" => judged(slack).map_or_else(|why| plain(400, why), |()| plain(200, "ok")),
-        "/discord/SECRET?wait=true" => match judged(discord) {
+        path if path.starts_with("/discord/") && !is_bot => json(403, json!({ "code": 40_333 })),
+        "/discord/api/v10/webhooks/1/SECRET?wait=true" => match judged(discord) {
             _ if busy => {
                 json(429, json!({ "message": "You are being rate limited.", "retry_after": WAIT_S as f64 + 0.25 }))
             }
@@ -174,7 +177,7 @@ impl Services {
 
     /// Writes their files, and returns the lines of the configuration.
     pub(super) fn configure(&self, stage: &Stage) -> String {
-        let paths = ["SECRET", "SECRET", "invoke?sig=SECRET", "bot1:SECRET", "v2/enqueue"];
+        let paths = ["SECRET", "api/webhooks/1/SECRET", "invoke?sig=SECRET", "bot1:SECRET", "v2/enqueue"];
         let keys = ["", "", "", ", chat: \"-1001\"", ", token-file: key"];
         std::fs::write(stage.path("key"), SECRET).unwrap();
         let mut text = "notify:\n".to_owned();
