@@ -237,6 +237,16 @@ mod tests {
     }
 
     #[test]
+    fn a_wait_names_the_repair_that_needs_only_time() {
+        let held = |node, lifted_by| {
+            let hold = json!({"check": "when", "text": "", "lifts": "", "lifted_by": lifted_by});
+            Offer { holds: vec![serde_json::from_value(hold).unwrap()], ..offer("a", node, "service") }
+        };
+        let plans = [held("cp1", api::LiftedBy::Person), held("cp2", api::LiftedBy::Time)];
+        assert_eq!(plan::waiting_for(&plans, true), "waiting until a may run on cp2; Ctrl-C ends this");
+    }
+
+    #[test]
     fn a_yes_covers_no_reboot_no_erasure_and_for_older_scripts_one_action() {
         let plans =
             ["service", "data", "harmless", "disruptive", "erasing", "novel"].map(|class| offer(class, "cp1", class));

@@ -175,10 +175,8 @@ impl Talk<'_> {
                 );
                 return Ok(Turn::End(done.stop(Exit::Held, "held", &why)));
             }
-            let text = awaited.map_or_else(
-                || "waiting for the cluster to get well; Ctrl-C ends this".to_owned(),
-                |plan| format!("waiting until {} may run on {}; Ctrl-C ends this", plan.playbook, plan.node),
-            );
+            let text = awaited
+                .map_or_else(|| "waiting for the cluster to get well; Ctrl-C ends this".to_owned(), plan::awaited);
             self.progress(&mut told, text);
             tokio::time::sleep(LOOK_EVERY).await;
         }

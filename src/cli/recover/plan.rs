@@ -198,13 +198,12 @@ fn blocked(plans: &[Offer]) -> String {
 
 /// What the command waits for. The text has no countdown, so that it does not change every second.
 pub(super) fn waiting_for(plans: &[Offer], judged: bool) -> String {
-    let holds = plans.iter().flat_map(|plan| plan.holds.iter().map(move |hold| (plan, hold)));
-    let mut names: Vec<_> = holds.map(|(plan, hold)| format!("{} on {}", hold.check, plan.node)).collect();
-    names.dedup();
-    match (judged, names.is_empty()) {
-        (true, false) => format!("waiting for checks that pass with time: {}", names.join(", ")),
-        _ => "asking every node, over every path".to_owned(),
-    }
+    let soon = plans.iter().find(|plan| plan.holds.iter().all(|hold| super::may_lift(hold.lifted_by, false)));
+    soon.or(plans.first()).filter(|_| judged).map_or_else(|| "asking every node, over every path".to_owned(), awaited)
+}
+
+pub(super) fn awaited(plan: &Offer) -> String {
+    format!("waiting until {} may run on {}; Ctrl-C ends this", plan.playbook, plan.node)
 }
 
 /// Asks on the terminal. Input from before the question is discarded, and unreadable input counts as no answer. A
