@@ -783,7 +783,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} refuses requests'
           description: |-
-            See whether it is overloaded: `kubectl -s https://ADDRESS:6443 get --raw /metrics | grep apiserver_flowcontrol`.
+            See whether it is overloaded: `kubectl -s https://ADDRESS:6443 get --raw /metrics | grep flowcontrol`.
             It is, if `apiserver_flowcontrol_rejected_requests_total` or `apiserver_flowcontrol_current_inqueue_requests` rises.
             If a proxy answers instead, check the proxy.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-refuses
@@ -890,7 +890,7 @@ groups:
           summary: '{{ $labels.cluster }}: several nodes answer at the virtual address (VIP)'
           description: |-
             On Talos:
-            Find the nodes that hold it: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
+            Find the nodes that hold it: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep VIP/`.
             Check that they reach etcd and each other's API servers.
             Without Talos:
             See which node holds the address. On each: `ip address | grep -F ' VIP/'`.
@@ -905,7 +905,7 @@ groups:
           description: |-
             On Talos:
             Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
-            See which node holds the address: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
+            See which node holds the address: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep VIP/`.
             If one does, check its network. If none does, see why: `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`, or the log of kube-vip.
             Without Talos:
             Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.

@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "a client certificate of defib, or the CA of the servers that it connects to, expires within 7 days or a quarter of its lifetime, has expired, or cannot be read",
     title: "a certificate that defib uses expires soon or cannot be read",
     next: &[
-        "For Talos: `talosctl -n {any} config new new-talosconfig --roles=os:reader --crt-ttl 8760h`. If defib may act: `--roles=os:operator`.",
+        "For Talos: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. If defib may act: `--roles=os:operator`.",
         "For Kubernetes and etcd: `defib credentials issue --from controlplane.yaml --out pki --force`.",
         "Put the new files in place of the old ones. If defib runs as a service: `sudo systemctl restart defib`. If a CA expires, replace the CA first.",
     ],

@@ -13,7 +13,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "API servers, etcd or Talos refuse defib's client certificate, so defib cannot see how they are",
     title: "servers refuse defib's client certificate",
     next: &[
-        "For Talos: `talosctl -n {any} config new new-talosconfig --roles=os:reader --crt-ttl 8760h`. If defib may act, or on Talos 1.9.0 to 1.9.5 and 1.10.0: `--roles=os:operator`.",
+        "For Talos: `talosctl -n {any} config new new-config --roles=os:reader --crt-ttl 8760h`. If defib may act, or on Talos 1.9.0 to 1.9.5 and 1.10.0: `--roles=os:operator`.",
         "For Kubernetes and etcd: `defib credentials issue --from controlplane.yaml --out pki --force`.",
         "Put the new files in place of the old ones. If defib runs as a service: `sudo systemctl restart defib`.",
     ],

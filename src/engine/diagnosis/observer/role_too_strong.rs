@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "a certificate of defib has more rights than defib needs",
     next: &[
         "Use a certificate with fewer rights.",
-        "For Talos: `talosctl -n {any} config new new-talosconfig --roles=os:operator --crt-ttl 8760h`.",
+        "For Talos: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
         "For Kubernetes: `defib credentials issue --from controlplane.yaml --out pki --force`.",
     ],
     without_talos: &["Use a certificate with fewer rights.", ISSUE],

@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "playbooks are allowed (`arm`), but defib's Talos certificate has neither the role os:operator nor os:admin. Talos would refuse every repair",
     title: "defib's Talos certificate has too few rights for its playbooks",
     next: &[
-        "Make a new one, and put it in place of the old one: `talosctl -n {any} config new new-talosconfig --roles=os:operator --crt-ttl 8760h`.",
+        "Make a new one, and put it in place of the old one: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
     ],
     without_talos: &[],
     part: Part::Own,

@@ -14,7 +14,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the API cannot be reached at the virtual address (VIP)",
     next: &[
         "Use a node's own address for now: `kubectl -s https://{ready}:6443 get nodes`.",
-        "See which node holds the address: `talosctl -n {addresses} get addresses | grep -F ' {vip}/'`.",
+        "See which node holds the address: `talosctl -n {addresses} get addresses | grep {vip}/`.",
         "If one does, check its network. If none does, see why: `talosctl -n {addresses} logs controller-runtime`, or the log of kube-vip.",
     ],
     without_talos: &[

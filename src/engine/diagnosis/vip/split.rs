@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "new connections to the VIP reach different nodes in turn: at least 4 changes in 30 s (clears below 2)",
     title: "several nodes answer at the virtual address (VIP)",
     next: &[
-        "Find the nodes that hold it: `talosctl -n {addresses} get addresses | grep -F ' {vip}/'`.",
+        "Find the nodes that hold it: `talosctl -n {addresses} get addresses | grep {vip}/`.",
         "Check that they reach etcd and each other's API servers.",
     ],
     without_talos: &[
