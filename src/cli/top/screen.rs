@@ -244,7 +244,9 @@ fn clusters(watch: &Watch, chosen: usize, now: Instant, width: usize) -> Parts {
     let cluster = |(place, state): (usize, &State)| {
         let name = line(&state.cluster, if place == chosen { BADGE } else { BOLD });
         let lasts = line(watch.lasts(state, now).map(whole).unwrap_or_default(), BOLD);
-        let cause = state.headline.cause.as_ref().unwrap_or(&state.headline.sentence);
+        // The cause of a risk does not name the risk.
+        let cause = state.headline.cause.as_ref().filter(|_| state.headline.state != Level::Risk);
+        let cause = cause.unwrap_or(&state.headline.sentence);
         let cause = line(cause, if state.headline.state == Level::Well { DIM } else { PLAIN });
         row(if place == chosen { " > " } else { "   " }, [name, title(state), lasts, cause])
     };

@@ -7,9 +7,10 @@ mod doing;
 mod sentence;
 mod steps;
 
-use defib_engine::diagnosis::{self, Part};
+use defib_engine::diagnosis::{self, Ill, Part, Rule};
 use defib_engine::finding::{Class, FindingKey};
 use defib_engine::incident::Incident;
+use defib_engine::observation::ProbeKind;
 use defib_engine::status::{Finding, Status};
 use serde::{Deserialize, Serialize};
 
@@ -121,11 +122,28 @@ pub(super) fn title(alike: &[&FindingKey]) -> String {
     rule.map_or_else(String::new, |rule| rule.titled(&nodes))
 }
 
-/// The root of the worst incident; without an incident, the first risk that nothing explains.
+/// The root of the worst incident; without an incident, the first risk.
 fn root(status: &Status) -> Option<&FindingKey> {
-    let risks = status.findings.iter().filter(|finding| finding.class == Class::Risk);
-    let risk = || risks.min_by_key(|finding| !finding.explained_by.is_empty()).map(|finding| &finding.key);
-    status.root().or_else(risk)
+    status.root().or_else(|| ranked_risks(status).first().map(|finding| &finding.key))
+}
+
+/// The open risks. The title, the cause and the steps are all about the first one. Trouble of workers hits pods now, so
+/// it goes before a danger to the control plane. Then what is present goes first, and a reason before its symptom.
+fn ranked_risks(status: &Status) -> Vec<&Finding> {
+    let mut risks: Vec<&Finding> = status.findings.iter().filter(|finding| finding.class == Class::Risk).collect();
+    risks.sort_by_key(|one| {
+        let theirs = diagnosis::rule(one.key.rule).filter(|rule| is_about_workers(rule));
+        // The map links no findings about workers.
+        let is_symptom = theirs.map_or(!one.explained_by.is_empty(), |rule| rule.ill == Ill::Aside);
+        // A weak control plane makes healthy workers flap.
+        let hits_pods = theirs.is_some_and(|rule| rule.name != "nodes-flapping");
+        (!hits_pods, status.passing.contains(&one.key), is_symptom)
+    });
+    risks
+}
+
+fn is_about_workers(rule: &Rule) -> bool {
+    rule.reads.contains(&ProbeKind::Workers)
 }
 
 /// What must be repaired besides the root, by finding. Outages are left out: the first sentence already names them.

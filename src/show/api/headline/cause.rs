@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use defib_engine::diagnosis::{self, Ill, Impact, Part, Rule, map};
+use defib_engine::diagnosis::{self, Ill, Impact, Part, Rule, Tag, map};
 use defib_engine::finding::{Class, FindingKey};
-use defib_engine::observation::{Needs, ProbeKind};
+use defib_engine::observation::Needs;
 use defib_engine::reason::UnknownReason;
 use defib_engine::status::{Status, Unknown};
 use defib_engine::time::Human;
 
-use super::title;
-use crate::api::level;
+use super::{is_about_workers, ranked_risks, title};
+use crate::api::level::{self, Level};
 
 /// What stands between a cause and what would decide it.
 pub(crate) const TO_FIND_OUT: &str = ". To find out more, ";
@@ -44,9 +44,9 @@ impl Sure {
     }
 }
 
-/// The root of the worst incident in a sentence, with its evidence.
+/// The root of the worst incident in a sentence, with its evidence. Without an incident, the reason for the first risk.
 pub(super) fn cause(status: &Status) -> Option<(String, Sure)> {
-    let Some(root) = status.root() else { return of_workers(status) };
+    let Some(root) = status.root() else { return of_risk(status) };
     let (rule, seen) = (diagnosis::rule(root.rule)?, seen(status, root));
     let doubt = doubt(status, root, rule);
     // That no API server works is a symptom, too. One that has ended may have said why.
@@ -63,17 +63,42 @@ pub(super) fn cause(status: &Status) -> Option<(String, Sure)> {
     })
 }
 
-/// Trouble of workers opens no incident, and only its evidence has their names. So it stands in the place of a cause.
-fn of_workers(status: &Status) -> Option<(String, Sure)> {
-    let is_theirs = |rule: &&Rule| rule.reads.contains(&ProbeKind::Workers);
-    // The steps are those of the first risk, and the cause must fit them.
-    diagnosis::rule(super::root(status)?.rule).filter(is_theirs)?;
-    let open = level::present(status).filter_map(|one| Some((diagnosis::rule(one.key.rule).filter(is_theirs)?, one)));
-    let (rule, first) = open.min_by_key(|(rule, _)| rule.ill == Ill::Aside)?;
-    let evidence = first.evidence(status.now);
-    Some(match rule.ill {
-        Ill::Aside => (format!("not known yet: {evidence}{TO_FIND_OUT}read the kubelet's log there"), Sure::Unsure),
-        _ => (format!("{}: {evidence}", rule.title), Sure::Likely),
+/// Without an incident: what defib has seen of the first risk, whose steps follow. The first line names the risk, so
+/// its title is no reason.
+fn of_risk(status: &Status) -> Option<(String, Sure)> {
+    let first = *ranked_risks(status).first()?;
+    let rule = diagnosis::rule(first.key.rule)?;
+    let is_named = Level::of(status) == Level::Risk;
+    if !is_named && !is_about_workers(rule) && !rule.is(Tag::Blinds) {
+        // Any other risk does not explain why defib cannot judge the cluster.
+        return None;
+    }
+    let (title, evidence) = (title(&[&first.key]), first.evidence(status.now));
+    let others = status.findings.iter().any(|one| one.key.rule == rule.name && one.key != first.key);
+    let seen = match first.key.subject.node() {
+        _ if evidence.is_empty() => title,
+        _ if !is_named => format!("{title}: {evidence}"),
+        Some(node) if others => format!("{node}: {evidence}"),
+        _ => evidence.into_owned(),
+    };
+    Some(match what_decides(rule) {
+        Some(how) => (format!("not known yet: {seen}{TO_FIND_OUT}{how}"), Sure::Unsure),
+        None if is_named && first.last_seen.is_none() => (seen, Sure::Certain),
+        None => (seen, Sure::Likely),
+    })
+}
+
+/// What shows the cause of a risk that is only a symptom; none: its evidence is its reason.
+fn what_decides(rule: &Rule) -> Option<&'static str> {
+    Some(match (rule.part, rule.ill) {
+        (Part::Leases, Ill::Aside) => "read the kubelet's log there",
+        (Part::Machine, Ill::Aside | Ill::Short) => "read the logs of the machine and of its host",
+        (Part::Talos, Ill::Aside) => "look at the machine's console",
+        (Part::Vip, Ill::Aside) => "check the network of the node that holds the VIP",
+        (Part::Store, Ill::Slow) => "read etcd's log",
+        (Part::Api, Ill::Slow) => "read the log of that API server",
+        (Part::Host, Ill::Away) | (Part::Vm, Ill::Silent) => "look at the host's console",
+        _ => return None,
     })
 }
 

@@ -23,6 +23,10 @@ pub(super) fn doing(about: About<'_>, status: &Status) -> String {
     if let Some(pause) = status.pauses.iter().find(|pause| pause.holds <= ActionClass::Service) {
         return format!("nothing by itself: paused by {}.", pause.by);
     }
+    if status.cut_off {
+        return "nothing while it is cut off. The cluster may be healthy: do not restart a node because of this."
+            .to_owned();
+    }
     if status.decisions.is_empty() {
         return if status.findings.is_empty() {
             "watching.".to_owned()

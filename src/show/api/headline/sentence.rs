@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use defib_engine::diagnosis::{self, Impact, Rule};
 use defib_engine::finding::Class;
-use defib_engine::status::Status;
+use defib_engine::status::{Finding, Status};
 
-use super::title;
+use super::{ranked_risks, title};
 use crate::api::level::{self, Level};
 use crate::api::{About, grouped};
 
@@ -111,11 +111,11 @@ fn come_and_go(status: &Status) -> String {
 
 /// The first risk in a sentence, and the number of other risks.
 fn risks(status: &Status) -> String {
-    let returns = status.findings.iter().filter(|one| one.class == Class::Risk && status.passing.contains(&one.key));
-    let returns = grouped(returns.map(|one| (one.key.rule, &one.key)));
-    let mut risks = sentences(status, Level::Risk);
-    risks.extend(returns.iter().map(|(_, alike)| format!("again and again, {}", title(alike))));
-    let first = risks.first().map_or_else(String::new, |first| format!("At risk: {first}"));
+    let by_finding = |one: &'_ Finding| (one.key.rule, status.passing.contains(&one.key));
+    let risks = grouped(ranked_risks(status).into_iter().map(|one| (by_finding(one), &one.key)));
+    let first = risks.first().map_or_else(String::new, |((_, returns), alike)| {
+        format!("At risk: {}{}", if *returns { "again and again, " } else { "" }, title(alike))
+    });
     match risks.len() {
         0 | 1 => first,
         2 => format!("{first}, and another risk"),

@@ -9,7 +9,7 @@ use crate::api::{About, Level};
 
 /// The first step if the root began on most nodes together.
 const SHARED: &str = "Look for what these nodes share before you restart one: a roll-out, a webhook, the load balancer, the network, their power.";
-/// How the first step begins if a proven playbook lacks only an operator's command.
+/// How the first step begins if a repair lacks only an operator's command or approval.
 pub const RECOVER: &str = "Let defib repair it.";
 /// The step if defib cannot say whether the API works.
 const LOOK_YOURSELF: &str = "See for yourself whether the API works: `kubectl get --raw /readyz`.";
@@ -49,9 +49,14 @@ pub(super) fn next(
         true => (first, None),
         false => (None, first),
     };
-    let recover = waits_for_recover(about.mode, status).then(|| format!("{RECOVER} It asks first: `defib recover`."));
+    // The root's own step may name the playbook.
+    let has_it = first.as_ref().is_some_and(|step| step.contains("--playbook"));
+    let recover = waits_for_recover(about.mode, status) && !has_it;
+    let recover = recover.then(|| format!("{RECOVER} It asks first: `defib recover`."));
+    let approve =
+        status.proposal.as_ref().map(|one| format!("{RECOVER} It waits for you: `defib approve {}`.", one.run));
     let look = (state == Level::Unknown).then(|| LOOK_YOURSELF.to_owned());
-    let lead = wait.or(recover).into_iter().chain(shared);
+    let lead = wait.or(approve).or(recover).into_iter().chain(shared);
     lead.chain(first).chain(others).chain(ended).chain(own).chain(look).collect()
 }
 

@@ -191,3 +191,73 @@ fn what_could_explain_the_root_and_is_unchecked_makes_defib_unsure_and_says_what
     old.findings[0].last_seen = Some(UnixMs(0));
     assert_eq!(Sure::of(&old), Some(Sure::Likely));
 }
+
+/// The same without an incident.
+fn at_risk(open: &[&'static str]) -> Status {
+    Status { incidents: Vec::new(), ..cluster(open) }
+}
+
+#[test]
+fn every_risk_has_a_reason_that_is_not_its_own_title() {
+    for rule in diagnosis::ALL.iter().filter(|rule| rule.class == Class::Risk) {
+        let mut status = at_risk(&[rule.name]);
+        status.findings[0].key = rule.about(&"cp1".to_owned());
+        let Headline { sentence, cause, sure, .. } = told(&status);
+        let (cause, title) = (cause.unwrap(), rule.titled(&["cp1"]));
+        assert!(sentence.contains(&title) && !cause.contains(&title) && cause.contains("evidence"), "{cause}");
+        let is_open = cause.starts_with("not known yet: ") && cause.contains(TO_FIND_OUT);
+        assert_eq!(sure.as_deref(), Some(if is_open { "unsure" } else { "certain" }), "{cause}");
+    }
+}
+
+#[test]
+fn the_reason_for_a_risk_says_whose_it_is() {
+    let why = |open| told(&at_risk(open)).cause.unwrap();
+    assert_eq!(why(&["machine-memory-short cp1", "machine-memory-short cp2"]), "cp1: evidence");
+    assert!(why(&["machine-rebooted cp1"]).starts_with("not known yet: evidence. To find out more, read the logs"));
+    assert_eq!(told(&Status { cut_off: true, ..at_risk(&["machine-disk-low cp1"]) }).cause, None);
+}
+
+#[test]
+fn the_title_and_the_steps_are_about_the_same_risk_and_workers_go_first() {
+    let is_about = |status: &Status, first: &'static str| {
+        let (Headline { sentence, next, .. }, key) = (told(status), key(first));
+        assert!(sentence.contains(&format!("At risk: {}, and ", title(&[&key]))), "{sentence}");
+        let watched = Watched::default();
+        assert!(next[0].ends_with(&steps(watched.about(Mode::Observe), status, &key)[0]), "{next:?}");
+    };
+    is_about(&at_risk(&["machine-disk-low cp1", "nodes-lost"]), "nodes-lost");
+    is_about(&at_risk(&["machine-disk-low cp1", "nodes-lost", "workers-vm-ended"]), "workers-vm-ended");
+    is_about(&at_risk(&["machine-memory-short cp1", "nodes-flapping"]), "machine-memory-short cp1");
+    let mut two = at_risk(&["etcd-slow-disk cp1", "host-starved cp1"]);
+    two.findings[0].explained_by.push(key("host-starved cp1"));
+    is_about(&two, "host-starved cp1");
+    two.passing.insert(key("host-starved cp1"));
+    is_about(&two, "etcd-slow-disk cp1");
+}
+
+#[test]
+fn the_approval_of_a_proposal_is_the_first_step() {
+    let (playbook, node) = ("revive-vip".to_owned(), "cp1".to_owned());
+    let proposal = Some(Proposed { run: "R-3".to_owned(), playbook, node, until: UnixMs(0) });
+    let next = told(&Status { proposal, ..cluster(&["vip-lost"]) }).next;
+    assert!(next[0].ends_with("`defib approve R-3`.") && next.len() > 1, "{next:?}");
+}
+
+#[test]
+fn nobody_is_sent_to_repair_a_cluster_that_defib_cannot_see() {
+    let doing = told(&Status { cut_off: true, ..cluster(&["vip-lost"]) }).doing;
+    assert!(doing.contains("cut off") && doing.contains("do not restart a node"), "{doing}");
+}
+
+#[test]
+fn recover_is_one_step_also_where_the_root_names_it() {
+    let (playbook, node, finding) = ("reclaim-space".to_owned(), "cp1".to_owned(), key("etcd-no-space"));
+    let proof = Proof::Drilled { test: "", often: "" };
+    let decisions = vec![Decision { playbook, node, finding, judgement: Judgement::default(), proof }];
+    for root in ["etcd-no-space", "vip-lost"] {
+        let status = Status { decisions: decisions.clone(), ..cluster(&[root]) };
+        let next = headline(Watched { talos: true, ..Watched::default() }.about(Mode::Observe), Some(&status)).next;
+        assert!(next[0].contains("`defib recover") && !next[1].contains("`defib recover"), "{next:?}");
+    }
+}
