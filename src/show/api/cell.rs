@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::fmt;
 
-use defib_engine::diagnosis;
+use defib_engine::diagnosis::{self, Ill, Part};
 use defib_engine::finding::Layer;
 
 use super::{Level, NotKnown, Open, Source, State, Unknown};
@@ -77,7 +77,8 @@ impl State {
 
     /// The worst finding there. Among equals the deepest: a host that does not answer goes before a busy host.
     fn found(&self, layer: Layer, scope: &str) -> Option<Cell> {
-        let here = self.findings.iter().filter(|one| one.layer == layer.name() && one.key.scope == scope);
+        let here = self.findings.iter().filter(|one| one.key.scope == scope);
+        let here = here.filter(|one| one.layer == layer.name() || blames(&one.key.finding, layer));
         let depth = |one: &Open| diagnosis::ALL.iter().position(|rule| rule.name == one.key.finding);
         let levels = here.filter_map(|one| Some((level(one)?, one)));
         let (level, one) = levels.max_by_key(|(level, one)| (*level, !one.passing, Reverse(depth(one))))?;
@@ -100,10 +101,27 @@ impl State {
             _ if matches!(self.source, Source::Journal(_)) => {
                 Cell::new(Level::Unknown, "unknown", "not in the journal")
             }
-            (Layer::Host, _, Some(vm)) => Cell::new(Level::Well, &format!("VM {vm}"), ""),
-            _ => Cell::new(Level::Well, "ok", ""),
+            (Layer::Host, _, Some(vm)) => self.at_root(layer, scope, &format!("VM {vm}")),
+            _ => self.at_root(layer, scope, "ok"),
         }
     }
+
+    /// No tick stands where the cause is: a root that has ended while its effects last, or one that all nodes share.
+    fn at_root(&self, layer: Layer, scope: &str, well: &str) -> Cell {
+        let root = self.root.as_ref().filter(|root| blames(&root.finding, layer));
+        let shared = |finding: &str| diagnosis::rule(finding).is_some_and(|rule| rule.ill == Ill::Wrong);
+        let cell = root.filter(|_| self.headline.state >= Level::Degraded).and_then(|root| match &root.scope {
+            own if own == scope => Some(Cell::new(Level::Risk, "was the cause", "it has ended, but its effects last")),
+            all if all == "cluster" && shared(&root.finding) => self.found(layer, all),
+            _ => None,
+        });
+        cell.unwrap_or_else(|| Cell::new(Level::Well, well, ""))
+    }
+}
+
+/// Whether a finding is a fault of this layer. A machine measures that it lacks CPU time, but its host withholds it.
+pub(crate) fn blames(finding: &str, layer: Layer) -> bool {
+    diagnosis::rule(finding).is_some_and(|rule| rule.layer() == layer || (rule.part, layer) == (Part::Cpu, Layer::Host))
 }
 
 /// The level of a finding; none for advice. A finding that comes and goes and is absent now is a risk at most.

@@ -27,6 +27,9 @@ pub struct Postmortem {
     pub root: Option<Named>,
     /// The incident in a few sentences.
     pub summary: Vec<Statement>,
+    /// The same in parts, for the page.
+    #[serde(skip)]
+    pub brief: Brief,
     /// What people could not do, and for how long.
     pub impact: Vec<Statement>,
     /// The root with its evidence.
@@ -48,6 +51,21 @@ pub struct Postmortem {
     pub to_do: Vec<Statement>,
     /// What the journal does not contain, or no longer contains.
     pub gaps: Vec<Statement>,
+}
+
+/// What people ask first about an incident. The summary is made of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Brief {
+    /// The outage, and how long it was.
+    pub happened: Statement,
+    /// Who was affected; none: the journal does not say.
+    pub affected: Option<Statement>,
+    /// The cause without its evidence.
+    pub cause: Option<Statement>,
+    /// The change to look at first.
+    pub suspect: Option<Statement>,
+    /// What defib did, and whether it is over.
+    pub course: Vec<Statement>,
 }
 
 /// A sentence, and the rows that prove it.

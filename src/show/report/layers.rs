@@ -37,10 +37,13 @@ pub fn body(status: &Status) -> Body {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::finding::{Class, FindingKey, Loss, Subject};
+    use defib_engine::finding::{Class, FindingKey, Loss, Scope, Subject};
+    use defib_engine::incident::Incident;
     use defib_engine::observation::ProbeKind;
     use defib_engine::reason::UnknownReason;
+    use defib_engine::record::IncidentState;
     use defib_engine::status::Unknown;
+    use defib_engine::time::Tick;
 
     use super::*;
     use crate::api::{self, Cell, Frame};
@@ -88,6 +91,34 @@ mod tests {
         assert_eq!(cell(&status, Layer::Machine, &key("", "cp3").subject).word, "ok");
         status.passing.insert(lost.key);
         assert_eq!(cell(&status, Layer::Etcd, &key("", "cp3").subject).word, "ok");
+    }
+
+    #[test]
+    fn no_tick_stands_where_the_cause_is() {
+        let cells = |root: FindingKey, open: bool, layer| {
+            let mut status = Status { unknown: Vec::new(), ..status() };
+            // If the root's rule is open on another node, that is the root.
+            if root.rule == status.findings[0].key.rule {
+                status.findings[0].key.rule = "etcd-member-hung";
+            }
+            let rule = defib_engine::diagnosis::rule(root.rule).unwrap();
+            let own =
+                Finding { key: root.clone(), layer: rule.layer(), class: rule.class, ..status.findings[0].clone() };
+            status.findings.extend(open.then_some(own));
+            let findings = status.findings.iter().map(|one| one.key.clone()).collect();
+            let (id, opened, state) = ("I-1".to_owned(), Tick(0), IncidentState::Open);
+            status.incidents.push(Incident { id, opened, root, findings, state, times: 1, first: opened });
+            ["cp2", "cp3"].map(|node| cell(&status, layer, &key("", node).subject).to_string())
+        };
+        assert_eq!(cells(key("host-starved", "cp3"), true, Layer::Host), ["✓ ok", "! starved"]);
+        assert_eq!(cells(key("host-starved", "cp3"), false, Layer::Host), ["✓ ok", "! was the cause"]);
+        let full = FindingKey { rule: "etcd-no-space", subject: Subject::Cluster };
+        assert_eq!(cells(full, true, Layer::Etcd), ["✗ no-space"; 2]);
+        for rule in defib_engine::diagnosis::ALL.iter().filter(|rule| rule.scope == Scope::Node) {
+            for open in [true, false] {
+                assert!(!cells(key(rule.name, "cp3"), open, rule.layer())[1].starts_with('✓'), "{}", rule.name);
+            }
+        }
     }
 
     #[test]

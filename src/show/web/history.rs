@@ -16,8 +16,10 @@ pub(super) const STATES: &[&str] = &["layers", "start", "stop"];
 /// How far a strip looks back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Window {
-    /// A quarter of an hour.
+    /// As far as the trouble needs, and an hour at most.
     #[default]
+    Auto,
+    /// A quarter of an hour.
     Quarter,
     /// An hour.
     Hour,
@@ -28,11 +30,12 @@ pub(super) enum Window {
 }
 
 impl Window {
-    pub(super) const ALL: [Window; 4] = [Window::Quarter, Window::Hour, Window::Six, Window::Day];
+    pub(super) const ALL: [Window; 5] = [Window::Auto, Window::Quarter, Window::Hour, Window::Six, Window::Day];
 
     /// The name in the address and on the page.
     pub(super) fn name(self) -> &'static str {
         match self {
+            Window::Auto => "auto",
             Window::Quarter => "15m",
             Window::Hour => "1h",
             Window::Six => "6h",
@@ -40,16 +43,17 @@ impl Window {
         }
     }
 
-    /// The window with this name; the shortest if there is none.
+    /// The window with this name; the default if there is none.
     pub(super) fn named(name: &str) -> Window {
         Window::ALL.into_iter().find(|window| window.name() == name).unwrap_or_default()
     }
 
+    /// How far it looks back at most.
     pub(super) fn millis(self) -> i64 {
         60_000
             * match self {
                 Window::Quarter => 15,
-                Window::Hour => 60,
+                Window::Auto | Window::Hour => 60,
                 Window::Six => 6 * 60,
                 Window::Day => 24 * 60,
             }

@@ -26,7 +26,7 @@ use defib_journal::{Body, RecordRow, restore};
 use super::is_behind;
 use super::picture::{Branch, titled};
 use super::timeline::{Sentence, Timeline};
-use crate::api::{self, About, Frame, Level, Named, Postmortem, State, Statement, grouped};
+use crate::api::{self, About, Brief, Frame, Level, Named, Postmortem, State, Statement, grouped};
 use crate::past::{self, Cluster, Past, Raised};
 use actions::Ran;
 pub use logs::logged;
@@ -97,6 +97,7 @@ pub fn made(source: Source<'_>) -> Option<Postmortem> {
     let outages = stretches::outages(&stretches);
     let runs = actions::runs(story.end, story.began_ms, source.harmless);
     let to_do = story.to_do();
+    let brief = story.brief(&stretches, &outages, &runs);
     let worst = stretches.iter().map(|one| one.level.unwrap_or(Level::Unknown)).max();
     Some(Postmortem {
         version: api::VERSION,
@@ -108,7 +109,8 @@ pub fn made(source: Source<'_>) -> Option<Postmortem> {
         ended_ms: story.ended_ms,
         outage_ms: u64::try_from(outages.iter().map(|one| one.lasted_ms).sum::<i64>()).unwrap_or(0),
         root: story.root.clone(),
-        summary: story.summary(&stretches, &outages, &runs, &to_do),
+        summary: summary(&brief, &to_do),
+        brief,
         impact: story.impact(&stretches, &outages),
         cause: vec![story.cause()],
         chain: story.chain(),
@@ -120,6 +122,20 @@ pub fn made(source: Source<'_>) -> Option<Postmortem> {
         to_do,
         gaps: story.gaps(&stretches),
     })
+}
+
+fn summary(brief: &Brief, to_do: &[Statement]) -> Vec<Statement> {
+    let Brief { happened, affected, cause, suspect, course } = brief.clone();
+    let labelled = |label: &str, one: Statement| Statement { text: format!("{label}: {}", one.text), ..one };
+    let mut said = vec![happened];
+    said.extend(affected.map(|one| labelled("Affected", one)));
+    said.extend(cause.map(|one| labelled("Cause", one)));
+    said.extend(suspect.into_iter().chain(course));
+    if let Some(first) = to_do.first() {
+        let points = counted(to_do.iter().filter(|one| one.depth == 0).count() as u64, "point");
+        said.push(statement(format!("Left to do: {points}, at the end of this report"), first.rows.clone()));
+    }
+    said
 }
 
 /// A sentence with its rows. Of many rows only the first and the last are kept.
@@ -216,14 +232,8 @@ impl<'a> Story<'a> {
         titled(&root.finding, &if nodes.is_empty() { vec![first] } else { nodes })
     }
 
-    fn summary(
-        &self,
-        stretches: &[Stretch],
-        outages: &[Outage],
-        runs: &[Ran<'_>],
-        to_do: &[Statement],
-    ) -> Vec<Statement> {
-        let mut said = vec![match (outages.first(), outages.last()) {
+    fn brief(&self, stretches: &[Stretch], outages: &[Outage], runs: &[Ran<'_>]) -> Brief {
+        let happened = match (outages.first(), outages.last()) {
             (Some(first), Some(last)) => {
                 let longest = outages.iter().max_by_key(|one| one.lasted_ms).map_or("", Outage::sentence);
                 let rows = first.rows.iter().take(1).chain(last.rows.last());
@@ -234,19 +244,16 @@ impl<'a> Story<'a> {
                 None if was_seen(stretches) => statement("No outage".to_owned(), self.rows),
                 None => statement(UNSEEN.to_owned(), self.rows),
             },
-        }];
+        };
         let affected = super::affected(self.source.rows, self.began_ms..=self.until_ms());
-        said.extend(affected.map(|(who, seq)| statement(format!("Affected: {who}"), [seq])));
-        let cause = |root: &Named| format!("Cause: {}", super::as_cause(&root.finding, self.titled(root)));
-        said.extend(self.root.as_ref().map(|root| statement(cause(root), self.raised(&root.finding))));
-        said.extend(self.suspect());
-        said.push(actions::summary(runs, self.rows));
-        said.push(self.end(stretches));
-        if let Some(first) = to_do.first() {
-            let points = counted(to_do.iter().filter(|one| one.depth == 0).count() as u64, "point");
-            said.push(statement(format!("Left to do: {points}, at the end of this report"), first.rows.clone()));
+        let cause = |root: &Named| super::as_cause(&root.finding, self.titled(root));
+        Brief {
+            happened,
+            affected: affected.map(|(who, seq)| statement(who.to_owned(), [seq])),
+            cause: self.root.as_ref().map(|root| statement(cause(root), self.raised(&root.finding))),
+            suspect: self.suspect(),
+            course: vec![actions::summary(runs, self.rows), self.end(stretches)],
         }
-        said
     }
 
     /// Whether the incident is over, and the last state of the cluster.

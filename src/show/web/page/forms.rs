@@ -67,8 +67,8 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
 pub(super) fn looks() -> Markup {
     html! {
         p.quiet {
-            "This browser may look. To act, follow the link that " code { "defib dashboard" }
-            " prints on the daemon's host."
+            "This browser may only look. To act here, open the link that " (words::command("defib dashboard", false))
+            " prints on defib's host."
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Where something is wrong: layers from the ground up, nodes as columns, and the VIP beneath them. Only the worst
-//! cell of each node is coloured, and what is wrong with the whole cluster.
+//! cell of each node is coloured, the row of the cause, and what is wrong with the whole cluster.
 
 use defib_base::wall;
 use defib_engine::finding::Layer;
 use maud::{Markup, html};
 
 use super::{Scene, live};
-use crate::api::{Cell, Level};
+use crate::api::{Cell, Level, State, Sure, blames};
 
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
     // Without an API nobody reports, and what defib knows of the workers is old.
@@ -37,14 +37,28 @@ fn row(scene: &Scene<'_>, layer: Layer) -> Markup {
     let nodes = &scene.watched.nodes;
     // A finding about the whole cluster belongs to no node's column.
     let whole = scene.state.cell(layer, "cluster");
-    let whole = Some(whole).filter(|whole| whole.level != Level::Well && scene.state.is_judged());
+    let cells: Vec<Cell> = nodes.iter().map(|node| scene.state.cell(layer, node)).collect();
+    // If the cell of every node says the same, a second row adds nothing.
+    let repeats = cells.iter().all(|one| *one == whole);
+    let whole = Some(whole).filter(|whole| whole.level != Level::Well && scene.state.is_judged() && !repeats);
+    let is_cause = cause(scene.state) == Some(layer);
     html! {
         tr {
-            th scope="row" rowspan=(1 + usize::from(whole.is_some())) { (layer.name()) }
-            @for node in nodes { (cell(&scene.state.cell(layer, node), 1, worst(scene, node) == Some(layer))) }
+            th scope="row" rowspan=(1 + usize::from(whole.is_some())) data-cause[is_cause] { (layer.name()) }
+            @for (node, one) in nodes.iter().zip(&cells) {
+                (cell(one, 1, is_cause || worst(scene, node) == Some(layer)))
+            }
         }
         @if let Some(whole) = whole { tr.whole { (cell(&whole, nodes.len(), true)) } }
     }
+}
+
+/// The deepest layer that has the cause; none if defib is unsure, or nothing is lost.
+fn cause(state: &State) -> Option<Layer> {
+    let root = state.root.as_ref()?;
+    let known = state.headline.sure.as_deref() != Some(Sure::Unsure.name());
+    let mut layers = state.layers().into_iter().chain([Layer::Vip]);
+    layers.find(|layer| blames(&root.finding, *layer)).filter(|_| known && state.headline.state >= Level::Degraded)
 }
 
 /// The layer in which the node is worst off; among equals the deepest.
@@ -78,7 +92,7 @@ fn vip(scene: &Scene<'_>) -> Markup {
     let holder = scene.state.vip_holder.as_ref().filter(|holder| nodes.contains(holder));
     html! {
         tr.vip {
-            th scope="row" title=(vip) { (Layer::Vip.name()) }
+            th scope="row" title=(vip) data-cause[cause(scene.state) == Some(Layer::Vip)] { (Layer::Vip.name()) }
             @if let Some(holder) = holder {
                 @for node in nodes {
                     @if node == holder {

@@ -1,4 +1,5 @@
-//! An incident with the report of `defib report`, at an address that stays the same after it has ended.
+//! An incident with the report of `defib report`, at an address that stays the same after it has ended. First come the
+//! duration, the cause, who was affected and how it ended. Then what is left to do. Most of the rest is folded.
 
 use std::time::Duration;
 
@@ -6,13 +7,15 @@ use defib_engine::settings::Mode;
 use maud::{Markup, html};
 
 use super::{Age, Tab, address, fold, frame, words};
-use crate::api::{Postmortem, Statement, Watched};
+use crate::api::{Brief, Postmortem, Statement, Watched};
 use crate::report::incidents::Known;
 
 /// The greatest number of links to other incidents.
 const OTHERS_MAX: usize = 12;
 /// Deeper causes are not indented further.
 const DEPTH_MAX: usize = 4;
+/// So many lines of the timeline are not folded.
+const EVENTS_SHOWN: usize = 6;
 
 /// The page. `all` are the cluster's incidents, the newest first.
 pub(in super::super) fn page(
@@ -21,38 +24,45 @@ pub(in super::super) fn page(
     report: &Postmortem,
     all: &[Known],
 ) -> String {
-    let part = |heading: &str, class: &str, all: &[Statement]| {
-        html! { @if !all.is_empty() { section.part { h2 { (heading) } (list(class, all)) } } }
+    let card = |heading: &str, class: &str, all: &[Statement]| {
+        html! { @if !all.is_empty() { section.card { h2 { (heading) } (list(class, all)) } } }
     };
-    let folded = |id: &str, heading: &str, all: &[Statement]| {
-        html! { @if !all.is_empty() { section { (fold(id, &html! { (heading) }, &list("plain", all))) } } }
+    let folded = |id: &str, heading: &str, class: &str, all: &[Statement]| {
+        html! { @if !all.is_empty() { section { (fold(id, &html! { (heading) }, &list(class, all))) } } }
     };
+    let (first, later) = report.timeline.split_at(EVENTS_SHOWN.min(report.timeline.len()));
     let others: Vec<&Known> = all.iter().filter(|one| one.id != report.incident).take(OTHERS_MAX).collect();
     let main = html! {
         (head(report, age))
         div.split.report {
-            div.card {
-                (part("Cause", "plain strong", &report.cause))
-                (part("Impact", "plain", &report.impact))
-                (part("What defib did", "commands", &report.done))
-                (part("What is left to do", "commands", &report.to_do))
-                (part("What this report does not know", "plain", &report.gaps))
+            div.stack {
+                (facts(report))
+                (card("What is left to do", "commands", &report.to_do))
+                (card("What this report does not know", "plain", &report.gaps))
             }
-            div.card { (part("Timeline (UTC)", "events", &report.timeline)) }
-        }
-        div.folds {
-            (folded("chain", "What came of what", &report.chain))
-            (folded("before", "The hour before", &report.before))
-            (folded("not-done", "What defib did not do, and why", &report.not_done))
-            @if !others.is_empty() {
-                section { (fold("others", &html! { "Other incidents of " (watched.name) }, &links(&others))) }
+            div.stack {
+                section #events.card {
+                    h2 { "Timeline (UTC)" }
+                    (list("events", first))
+                    @if !later.is_empty() { (fold("later", &html! { (later.len()) " more" }, &list("events", later))) }
+                }
+                div.folds {
+                    (folded("impact", "Impact", "plain", &report.impact))
+                    (folded("done", "What defib did", "commands", &report.done))
+                    (folded("not-done", "What defib did not do, and why", "plain", &report.not_done))
+                    (folded("chain", "Each symptom with its causes", "plain", &report.chain))
+                    (folded("before", "The hour before", "plain", &report.before))
+                    @if !others.is_empty() {
+                        section { (fold("others", &html! { "Other incidents of " (watched.name) }, &links(&others))) }
+                    }
+                }
             }
         }
     };
     frame::page(&format!("{} of {}", report.incident, watched.name), tabs, Some((watched, mode)), age, None, &main)
 }
 
-/// The report in a few lines.
+/// Which incident, and how long.
 fn head(report: &Postmortem, age: Age) -> Markup {
     let Postmortem { cluster, incident, worst, began_ms, ended_ms, outage_ms, .. } = report;
     let (length, of) = match outage_ms {
@@ -60,7 +70,7 @@ fn head(report: &Postmortem, age: Age) -> Markup {
         _ => (Duration::from_millis(*outage_ms), "of outage"),
     };
     html! {
-        section class={ "headline incident " (worst) } aria-label="Summary" {
+        section class={ "headline incident " (worst) } aria-label="Incident" {
             h1 {
                 span.state { span.word { "Incident " (incident) } }
                 " " span.sentence {
@@ -71,11 +81,29 @@ fn head(report: &Postmortem, age: Age) -> Markup {
             p.since {
                 span.ago { (words::length(length)) } " " span.from { (of) @if ended_ms.is_none() { " so far" } }
             }
-            div.affected { (list("plain", &report.summary)) }
             ul.about {
                 li.scripted { button.link type="button" data-copy-address="" { "Copy the link" } }
                 li { a href={ (address::incident(cluster, incident)) "?as=markdown" } { "As Markdown" } }
                 li { a href=(address::cluster(cluster)) { (cluster) " now" } }
+            }
+        }
+    }
+}
+
+/// The summary, sorted by what people ask.
+fn facts(report: &Postmortem) -> Markup {
+    let Brief { happened, affected, cause, suspect, course } = &report.brief;
+    let end = if report.ended_ms.is_some() { "How it ended" } else { "So far" };
+    let all =
+        [("What happened", std::slice::from_ref(happened)), ("Who was affected", affected.as_slice()), (end, course)];
+    let title = cause.as_ref().map_or("", |one| one.text.trim_end_matches('.'));
+    html! {
+        section #summary.card {
+            h2 { "Cause" }
+            @for one in &report.cause { (words::cause(&one.text, title)) }
+            @if let Some(one) = suspect { p.beside { (words::typed(&one.text)) } }
+            dl.facts {
+                @for (label, said) in &all { @if !said.is_empty() { dt { (label) } dd { (list("plain", said)) } } }
             }
         }
     }

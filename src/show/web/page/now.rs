@@ -25,12 +25,8 @@ pub(super) fn cause(scene: &Scene<'_>) -> Markup {
     html! {
         section #cause data-live="" aria-label="Cause" {
             @if let Some(cause) = cause {
-                @let (title, evidence) = titled_cause(scene.state, cause);
                 h2 { "Cause " @if let Some(sure) = sure { span.tag title="How sure defib is" { (sure) } " " } }
-                p.cause {
-                    (words::typed(&words::capital(title)))
-                    @if !evidence.is_empty() { span.spoken { ": " } span.evidence { (words::typed(evidence)) } }
-                }
+                (words::cause(cause, &root_title(scene.state)))
             }
             @for also in also { p.beside { b.label { "Also " } (words::typed(also)) "." } }
             @if let Some(changed) = changed { p.beside { b.label { "Changed " } (words::typed(changed)) } }
@@ -38,14 +34,12 @@ pub(super) fn cause(scene: &Scene<'_>) -> Markup {
     }
 }
 
-/// The root's title and its evidence, if the cause consists of these. Else the whole cause is the title.
-fn titled_cause<'a>(state: &State, cause: &'a str) -> (&'a str, &'a str) {
-    let Some(root) = &state.root else { return (cause, "") };
+/// What is wrong at the root, on every node that has it.
+fn root_title(state: &State) -> String {
+    let Some(root) = &state.root else { return String::new() };
     let alike = state.findings.iter().filter(|one| one.key.finding == root.finding && one.explained_by.is_empty());
     let nodes: Vec<&str> = alike.map(|one| one.key.scope.as_str()).filter(|scope| *scope != "cluster").collect();
-    let title = titled(&root.finding, &nodes);
-    let evidence = cause.strip_prefix(title.as_str()).and_then(|rest| rest.strip_prefix(':'));
-    cause.get(..title.len()).zip(evidence.map(str::trim_start)).unwrap_or((cause, ""))
+    titled(&root.finding, &nodes)
 }
 
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
@@ -58,21 +52,23 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
     let recommends = state.run.is_none() && state.decisions.iter().any(|plan| plan.would && !plan.aside);
     html! {
         section id=(ID) data-live="" data-run=[run(scene)] aria-label="What is done" {
-            @if !headline.next.is_empty() {
+            @if recommends || !headline.next.is_empty() {
                 div.you {
-                    h2 { "What you can do" }
-                    ol.steps { @for step in &headline.next { li { (words::step(step)) } } }
+                    div.top {
+                        h2 { "What you can do" }
+                        @if recommends {
+                            a.button.primary href=(address::recovery(&state.cluster)) { "Review recovery…" }
+                        }
+                    }
+                    (words::steps(&headline.next))
                 }
             }
             @if state.route.direct { (route(&state.route)) }
             div.defib {
-                div {
-                    h2 { "What defib does" }
-                    p.doing { (words::typed(&headline.doing)) }
-                    @for why in only { p.warning { "! It only observes: " (why) } }
-                    @if journal { p.warning { "! The journal does not answer: nothing is done until it does." } }
-                }
-                @if recommends { a.button.primary href=(address::recovery(&state.cluster)) { "Review recovery…" } }
+                h2 { "What defib does" }
+                p.doing { (words::step(&headline.doing)) }
+                @for why in only { p.warning { "! It only observes: " (why) } }
+                @if journal { p.warning { "! The journal does not answer: nothing is done until it does." } }
             }
         }
     }

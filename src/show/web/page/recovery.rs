@@ -1,5 +1,5 @@
-//! The page of recovery. One card is on top: the action that defib recommends, or why it recommends none. Every other
-//! playbook is folded, with each check and its figures.
+//! The page of recovery. One card is on top: the action that defib recommends, or why it recommends none. Below it are
+//! the steps for people. Every other playbook is folded, with each check and its figures.
 
 use defib_engine::action::ActionClass;
 use defib_engine::command::{Plan, Preview};
@@ -12,13 +12,14 @@ use super::super::act::Wish;
 use super::deeds::Deed;
 use super::forms::{self, Stamp};
 use super::{Age, Tab, address, fold, frame, words};
-use crate::api::{Level, Watched, headline};
+use crate::api::{About, Level, RECOVER, Watched, headline};
 use crate::hub::Settled;
 use crate::report::titled;
 
 /// What all plans of a page share.
 struct Review<'a> {
     cluster: &'a str,
+    about: About<'a>,
     tick: Tick,
     wish: Wish,
     stamp: Option<&'a Stamp>,
@@ -34,12 +35,15 @@ pub(in super::super) fn page(
     (preview, wish): (Result<&Preview, &str>, Wish),
     stamp: Option<&Stamp>,
 ) -> String {
-    let review = Review { cluster: &watched.name, tick: age.tick, wish, stamp };
+    let review = Review { cluster: &watched.name, about: watched.about(settled.mode), tick: age.tick, wish, stamp };
     let plans = preview.map_or(&[][..], |preview| preview.plans.as_slice());
     let first = nearest(plans, wish);
     let rest = plans.iter().enumerate().filter(|(at, _)| first.is_none_or(|(first, _)| first != *at));
     let (called, others): (Vec<Placed<'_>>, Vec<Placed<'_>>) = rest.partition(|(_, plan)| plan.called_for.is_some());
-    let headline = headline(watched.about(settled.mode), status);
+    let headline = headline(review.about, status);
+    // The card on top stands for the step that calls defib.
+    let by_hand = headline.next.iter().filter(|step| first.is_none() || !step.starts_with(RECOVER));
+    let by_hand: Vec<&String> = by_hand.collect();
     let main = html! {
         div.narrow {
             div.intro {
@@ -54,11 +58,11 @@ pub(in super::super) fn page(
                     _ => {
                         h2.deed { "defib recommends no action" }
                         p { "No playbook repairs what defib sees now." }
-                        @if !headline.next.is_empty() {
-                            ol.steps { @for step in &headline.next { li { (words::step(step)) } } }
-                        }
                     }
                 }
+            }
+            @if !by_hand.is_empty() {
+                section #by-hand.card { h2 { "What you can do yourself" } (words::steps(by_hand)) }
             }
             div.folds {
                 (review.folded("called", "more for what is wrong now", &called))
@@ -92,13 +96,13 @@ impl Review<'_> {
             p.label { @if plan.would() { "defib recommends" } @else { "Nothing can run now. The nearest action:" } }
             h2.deed { (Deed::of(plan).title) }
             (self.facts(plan))
-            @if plan.would() && !alike.is_empty() {
+            (self.decision((at, plan), true))
+            @if plan.would() && self.stamp.is_some() && !alike.is_empty() {
                 p.quiet {
                     "This repairs only " (plan.node) ". It could also run on " (alike.join(", "))
                     ": if the cluster is not healthy afterwards, come back to this page."
                 }
             }
-            (self.decision((at, plan), true))
             (fold("checks", &html! { (plan.judgement.passed.len()) " safety checks passed" }, &passed(plan)))
         }
     }
@@ -152,6 +156,13 @@ impl Review<'_> {
                 let stamp = Stamp { number: format!("{}-{at}", stamp.number), ..stamp.clone() };
                 self.run(plan, &stamp, recommended)
             }
+            (true, None, _) if recommended && self.wish == Wish::default() => html! {
+                div.shell {
+                    p { b { "To start it, run this on defib's host. " } "It shows the plan, and asks first." }
+                    (words::command(&self.about.command("defib recover"), true))
+                    (forms::looks())
+                }
+            },
             (true, None, _) => forms::looks(),
             (false, _, Some(more)) => html! {
                 p {

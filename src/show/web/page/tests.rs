@@ -249,6 +249,9 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
     let places: Vec<_> = order.iter().map(|rule| tree.find(&format!("<code>{rule}</code>")).unwrap()).collect();
     assert!(places.is_sorted(), "causes stand beneath what they explain: {places:?}");
     assert_eq!(tree.matches("the cause</b>").count(), 1);
+    let page = scene((&watched(), Some(&outage())), &rows(), Duration::ZERO, |scene| {
+        cluster(&Scene { window: Window::Quarter, ..scene })
+    });
     assert!(page.contains("etcd: outage for 2m40s, unknown for 10s, well for 9m15s, not observed for 2m55s"));
     assert!(page.contains("03:13:07Z restart-service kubelet done"));
 }

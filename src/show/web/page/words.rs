@@ -9,6 +9,9 @@ use maud::{Markup, html};
 use super::Age;
 use crate::api::Level;
 
+/// The last words before a command that a step asks for.
+const ASKING: [&str; 6] = ["run", "read", "with", "from", "then", "("];
+
 /// A level's sign.
 pub(super) fn sign(level: Level) -> Markup {
     html! { span class={ "sign " (level) } { (level.sign()) } }
@@ -65,8 +68,27 @@ pub(super) fn typed(text: &str) -> Markup {
     }
 }
 
-/// A step for a person. A colon announces the commands to type, up to the end of the sentence, and these can be copied.
-/// Other code is only mentioned, and may be what nobody should type. A sentence's only command has a line of its own.
+/// A cause. If it consists of this title and its evidence, the evidence stands beneath the title.
+pub(super) fn cause(cause: &str, title: &str) -> Markup {
+    let evidence = cause.strip_prefix(title).and_then(|rest| rest.strip_prefix(':'));
+    let (title, evidence) = evidence.map_or((cause, ""), |evidence| (title, evidence.trim_start()));
+    html! {
+        p.cause {
+            (typed(&capital(title)))
+            @if !evidence.is_empty() { span.spoken { ": " } span.evidence { (typed(evidence)) } }
+        }
+    }
+}
+
+/// The steps for a person, with numbers.
+pub(super) fn steps<'a>(all: impl IntoIterator<Item = &'a String>) -> Markup {
+    let all: Vec<&String> = all.into_iter().collect();
+    html! { @if !all.is_empty() { ol.steps { @for one in all { li { (step(one)) } } } } }
+}
+
+/// A step for a person. A colon announces the commands to type, up to the end of the sentence. These can be copied, and
+/// those that the sentence [`asks_for`]. Other code is only mentioned, and may be what nobody should type. A sentence's
+/// only command has a line of its own.
 pub(super) fn step(text: &str) -> Markup {
     let mut parts = text.split('`');
     let mut before = parts.next().unwrap_or_default();
@@ -76,8 +98,8 @@ pub(super) fn step(text: &str) -> Markup {
         let after = parts.next().unwrap_or_default();
         let colon = before.trim_end().ends_with(':');
         announced = colon || (announced && !before.contains('.'));
-        let copied = announced && code.contains(' ');
-        let ends = after.strip_prefix('.').filter(|_| copied && colon);
+        let copied = (announced || asks_for(before, code, after)) && code.contains(' ');
+        let ends = after.strip_prefix('.').filter(|_| copied && (colon || !announced));
         all.push(html! {
             @if copied { (command(code, ends.is_some())) } @else { code { (code) } }
             (ends.unwrap_or(after))
@@ -85,6 +107,16 @@ pub(super) fn step(text: &str) -> Markup {
         before = after;
     }
     html! { @for one in all { (one) } }
+}
+
+/// Whether the words around some code make it a command to type, as in "run `…`" or "`…` shows".
+fn asks_for(before: &str, code: &str, after: &str) -> bool {
+    let sentence = before.rsplit(". ").next().unwrap_or_default().to_lowercase();
+    let asked = sentence.split_whitespace().next_back().is_some_and(|word| ASKING.contains(&word));
+    let tells = [" shows", " prints", " runs"].iter().any(|word| after.starts_with(word));
+    let is_program =
+        code.split(' ').next().is_some_and(|word| word.chars().all(|c| c.is_ascii_lowercase() || c == '-'));
+    (asked || tells) && is_program && !["do not", "never"].iter().any(|words| sentence.contains(words))
 }
 
 /// A command that never breaks: it scrolls. The style sheet shows the button only where the script runs.
@@ -107,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_command_that_a_colon_announces_can_be_copied() {
+    fn only_a_command_that_the_step_asks_for_can_be_copied() {
         let shown = |text| step(text).into_string();
         let alone = shown("Limit it: `qm set 201 --cpulimit 4`. Then wait.");
         assert!(alone.contains(r#"<span class="command alone"><code tabindex="0">qm set 201 --cpulimit 4</code>"#));
@@ -117,5 +149,9 @@ mod tests {
         assert_eq!(shown("Do not use `talosctl reset`."), "Do not use <code>talosctl reset</code>.");
         assert_eq!(shown("Set `bwlimit`."), "Set <code>bwlimit</code>.");
         assert_eq!(shown("Look: `qm list`. Do not use `qm destroy`.").matches("<button").count(), 1);
+        let buttons = |text| shown(text).matches("<button").count();
+        assert_eq!(buttons("If not, run `kubeadm certs renew all`, with the ID from `qm list`."), 2);
+        assert_eq!(buttons("`defib explain` shows why."), 1);
+        assert_eq!(buttons("Do not run `qm destroy 1`. Start with `vm: 101`. `talosctl rotate-ca` fails."), 0);
     }
 }

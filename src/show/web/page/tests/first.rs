@@ -6,7 +6,7 @@ use defib_engine::status::Figures;
 
 use super::super::super::archive::DAY_MS;
 use super::*;
-use crate::api::{Postmortem, Statement};
+use crate::api::{Brief, Postmortem, Statement};
 
 const AGE: Age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: false };
 
@@ -31,6 +31,7 @@ fn report(text: &str) -> Postmortem {
         outage_ms: 372_900,
         root: Some((&key("machine-unreachable", Some("cp3"))).into()),
         summary: said.clone(),
+        brief: Brief { happened: said[0].clone(), course: said.clone(), ..Brief::default() },
         impact: said.clone(),
         cause: said.clone(),
         chain: said.clone(),
@@ -56,6 +57,55 @@ fn who_is_affected_the_cause_and_the_steps_come_before_everything_else() {
     let places: Vec<_> = order.iter().chain(&["Where", "Why"]).map(|words| text.find(words).expect(words)).collect();
     assert!(places.is_sorted(), "{text}");
     assert!(page.contains(r#"href="/clusters/prod/incidents/I-7""#), "{page}");
+}
+
+#[test]
+fn the_way_to_recovery_stands_above_the_steps_and_the_grid_marks_the_cause() {
+    let page = with_headline(|_| {});
+    assert!(page.find("Review recovery").unwrap() < page.find("class=\"steps\"").unwrap(), "{page}");
+    assert!(page.contains("data-cause>machine") && page.matches("data-cause").count() == 1, "{page}");
+}
+
+#[test]
+fn a_young_or_a_short_outage_is_no_sliver() {
+    let row = |ago_s: i64, etcd| RecordRow::read(1, NOW_MS - ago_s * 1_000, "prod", "layers", json!({"etcd": etcd}));
+    let width = |status: &Status, rows: &[RecordRow], window| {
+        let shown = |scene: Scene<'_>| strips::section(&Scene { window, live: true, ..scene }).into_string();
+        let strips = scene((&watched(), Some(status)), rows, Duration::ZERO, shown);
+        let bar = strips.split_once("<rect class=\"outage\"").expect(&strips).1;
+        bar.split_once("width=\"").unwrap().1.split_once('%').unwrap().0.parse::<f64>().unwrap()
+    };
+    for (lasts_s, least) in [(0, 1.5), (3, 9.0), (10, 30.0), (100, 30.0), (1_200, 30.0), (9_000, 99.0)] {
+        let mut status = outage();
+        status.findings.iter_mut().for_each(|one| one.since = UnixMs(NOW_MS - lasts_s * 1_000));
+        assert!(width(&status, &[row(lasts_s, "outage"), row(10_000, "well")], Window::Auto) >= least, "{lasts_s}");
+    }
+    let over = [row(30, "well"), row(40, "outage"), row(10_000, "well")];
+    assert!(width(&healthy(), &over, Window::Auto) >= 15.0 && width(&healthy(), &over, Window::Day) >= 1.5);
+}
+
+#[test]
+fn a_report_begins_with_what_people_ask_and_folds_the_rest() {
+    let said = |text: &str| Statement { text: text.to_owned(), ..Statement::default() };
+    let (happened, course) = (said("Outage of 6 minutes."), vec![said("defib ran x.")]);
+    let report = Postmortem {
+        brief: Brief {
+            happened,
+            affected: Some(said("Pods go on.")),
+            cause: Some(said("a disk.")),
+            suspect: None,
+            course,
+        },
+        cause: vec![said("a disk: it is full.")],
+        timeline: vec![said("An event."); 40],
+        ..report("A detail.")
+    };
+    let page = incident((&watched(), Mode::Observe), (&[], AGE), &report, &[]);
+    let open = read(page.split("<details").next().unwrap());
+    let first = "CauseA disk: it is full.What happenedOutage of 6 minutes.Who was affectedPods go on.\
+                 How it endeddefib ran x.What is left to doA detail.Timeline";
+    assert!(open.contains(first) && open.matches("An event.").count() == 6, "{open}");
+    assert!(page.matches("An event.").count() == 40 && !page.contains(" open=\""), "{page}");
 }
 
 #[test]
@@ -111,7 +161,7 @@ fn the_list_of_clusters_has_the_cause_and_the_duration() {
 #[test]
 fn no_sentence_of_a_report_is_ever_markup() {
     let page = incident((&watched(), Mode::Observe), (&[], AGE), &report("<img src=x>: `a \"><img>`."), &[]);
-    assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 9, "{page}");
+    assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 10, "{page}");
     assert!(read(&page).contains("6m12s of outage") && !page.contains("does not know"), "{page}");
 }
 
@@ -146,6 +196,7 @@ fn the_card_on_top_is_a_repair_and_says_whether_it_can_be_undone() {
         assert!(text.contains(words), "{words:?} is not in {text}");
     }
     assert_eq!(text.matches("to confirm").count(), 1, "{text}");
+    assert!(text.find("to confirm").unwrap() < text.find("What you can do yourself").unwrap(), "{text}");
     assert!(top(&plans[..2]).contains("defib recommends no action"));
     assert!(top(&[plan("reboot", "cp1", "reboot-node default", ActionClass::Disruptive)]).contains("undone?No."));
 }
