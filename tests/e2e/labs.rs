@@ -31,6 +31,8 @@ pub(crate) enum Manner {
     NeedsDisk,
     /// The same, on real nodes of Talos.
     NeedsTalos,
+    /// The same, with two workers.
+    NeedsWorkers,
 }
 
 impl Manner {
@@ -38,6 +40,7 @@ impl Manner {
         match self {
             Manner::NeedsDisk => Made::OnDisk,
             Manner::NeedsTalos => Made::OfTalos,
+            Manner::NeedsWorkers => Made::WithWorkers,
             Manner::BreaksNothing | Manner::Breaks | Manner::NeedsQuiet => Made::InMemory,
         }
     }
@@ -52,6 +55,8 @@ enum Made {
     OnDisk,
     /// Its nodes run real Talos.
     OfTalos,
+    /// It has two workers.
+    WithWorkers,
 }
 
 impl Made {
@@ -60,6 +65,7 @@ impl Made {
             Made::InMemory => &["up", "--in-memory"],
             Made::OnDisk => &["up"],
             Made::OfTalos => &["up", "--in-memory", "--talos"],
+            Made::WithWorkers => &["up", "--in-memory", "--workers"],
         }
     }
 }

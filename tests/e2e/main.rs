@@ -35,6 +35,7 @@ mod talos;
 mod teardown;
 mod traffic;
 mod wire;
+mod workers;
 
 use defib_lab::Lab;
 use labs::{Labs, Manner};
@@ -64,6 +65,7 @@ const QUIET: &[Case] = &[
 /// guard lets no machine be rebooted within five minutes after another has booted, as the lab's do when it is raised.
 const CASES: &[Case] = &[
     ("drill::lost_caller", drill::lost_caller),
+    ("workers::half_of_two_hundred_are_lost", workers::half_of_two_hundred),
     ("replace::a_corrupt_member_joins_anew_by_a_persons_word", replace::joins_anew),
     ("reboot::a_call_reboots_one_machine", reboot::by_the_call),
     ("wire::a_restart_without_its_caller_leaves_the_kubelet_stopped", wire::restart_without_its_caller),
@@ -115,6 +117,10 @@ const NIGHTLY: &[&str] =
 /// taken for a fault.
 const ON_DISK: &[Case] = &[("figures::a_slow_disk_shows_in_fsyncs_and_is_found", figures::slow_disk)];
 
+/// On a lab with two workers.
+const WITH_WORKERS: &[Case] =
+    &[("workers::their_host_starves_and_kills_them", workers::starved_and_killed_by_their_host)];
+
 /// On real nodes of Talos, which take minutes to come up: a case has a cluster of its own.
 const ON_TALOS: &[Case] = &[
     ("talos::real_nodes_stay_healthy_and_are_repaired", talos::real_nodes),
@@ -128,7 +134,7 @@ const LABS: usize = 2;
 
 fn main() {
     rustls::crypto::ring::default_provider().install_default().expect("no provider is installed yet");
-    let cases = || QUIET.iter().chain(ON_TALOS).chain(CASES).chain(ALONE).chain(ON_DISK);
+    let cases = || QUIET.iter().chain(ON_TALOS).chain(CASES).chain(ALONE).chain(ON_DISK).chain(WITH_WORKERS);
     if let Ok(wanted) = std::env::var(CASE) {
         let (_, case) = cases().find(|(name, _)| *name == wanted).expect("the case exists");
         return case(&Stage { lab: Lab::attach().expect("its lab is up") });
@@ -144,6 +150,7 @@ fn main() {
     let trials = [
         // First, because it is the longest.
         (ON_TALOS, Manner::NeedsTalos),
+        (WITH_WORKERS, Manner::NeedsWorkers),
         (QUIET, Manner::BreaksNothing),
         (CASES, Manner::Breaks),
         // Another lab plays the last of the others meanwhile.

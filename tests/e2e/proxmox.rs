@@ -51,6 +51,11 @@ fn current(stage: &Stage, node: Node) -> Value {
     ask(stage, &[("get", machine(node, "status/current"), json!({}))])[0]["data"].clone()
 }
 
+/// Gives the control planes the share that lets them work beside noisy neighbours.
+pub(crate) fn put_first(stage: &Stage) {
+    ask(stage, &Node::ALL.map(|node| ("put", machine(node, "config"), json!({ "cpuunits": 1024 }))));
+}
+
 /// How many API servers are ready.
 fn ready(stage: &Stage) -> usize {
     status::of(&stage.lab).unwrap().nodes.iter().filter(|node| node.readyz == "200").count()

@@ -27,15 +27,29 @@ pub(crate) fn real_nodes(stage: &Stage) {
         Node::ALL.into_iter().filter_map(|node| fewest_calls(stage, node)).any(|calls| calls <= CALLS_MAX)
     });
     assert!(daemon.terminate().success());
-    let passed_on = stage.in_ops(async || {
-        let talos = wire::talos(stage, Node::Cp1, "reader").passing_on_to(Node::Cp3.address().into());
-        talos.identity(wire::WITHIN).await.unwrap()
-    });
-    assert_eq!(passed_on.host_name, "cp3");
+    asked_as_a_worker(stage);
     printed::on_talos(stage);
     wire::a_watch_reports_a_dead_container(stage);
     vip_leaves_a_dead_api_server(stage);
     playbooks::started_by_talosconfig_alone(stage);
+}
+
+/// What defib asks of a worker through a control plane, a reader may ask of real Talos. talosctl says the same.
+fn asked_as_a_worker(stage: &Stage) {
+    let by_talosctl = || {
+        let record = stage.lab.talosctl(Node::Cp3, &["get", "nodestatus", "cp3", "-o", "json"]).unwrap();
+        serde_json::from_str::<serde_json::Value>(&record).unwrap()["metadata"]["version"].as_u64()
+    };
+    let before = by_talosctl();
+    let version = stage.in_ops(async || {
+        let talos = wire::talos(stage, Node::Cp1, "reader").passing_on_to(Node::Cp3.address().into());
+        assert_eq!(talos.identity(wire::WITHIN).await.unwrap().host_name, "cp3");
+        let (total, available) = talos.memory(wire::WITHIN).await.unwrap();
+        assert!(0 < available && available < total, "{available} of {total}");
+        assert!(talos.boot_time(wire::WITHIN).await.unwrap() > 0);
+        talos.node_status_version("cp3", wire::WITHIN).await.unwrap()
+    });
+    assert!(before.is_some() && (before..=by_talosctl()).contains(&version), "{before:?}, {version:?}");
 }
 
 fn said(stage: &Stage, config: &Config, arguments: &[&str]) -> String {
@@ -51,6 +65,9 @@ fn apply_the_patch_for_logs(stage: &Stage, config: &Config) {
     shell.env("PATH", format!("{}:/usr/bin:/bin", layout.program("").display()));
     let ran = shell.env("TALOSCONFIG", layout.talosconfig()).env("HOME", layout.run()).output().unwrap();
     assert!(ran.status.success(), "{line}: {}", String::from_utf8_lossy(&ran.stderr));
+    // By this line defib knows of a new configuration. In a container it goes to the console, not to the kernel's log.
+    let console = std::fs::read_to_string(layout.log(Node::Cp1, Part::Machined)).unwrap();
+    assert!(console.contains(" apply config request: mode "), "{console}");
 }
 
 /// In containers, the kernel's log is the host's. Each node still sends it itself.
