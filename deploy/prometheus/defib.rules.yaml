@@ -298,7 +298,7 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is short of memory'
           description: |-
             Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
-            Begin where the API server is down. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n ADDRESS processes --sort rss`.
+            If an API server is down, begin there. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n ADDRESS processes --sort rss`.
             Then raise the API server's memory request. This restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
