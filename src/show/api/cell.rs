@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::fmt;
 
-use defib_engine::diagnosis::{self, Ill, Part};
+use defib_engine::diagnosis::{self, Part};
 use defib_engine::finding::Layer;
 
 use super::{Level, NotKnown, Open, Source, State, Unknown};
@@ -106,16 +106,13 @@ impl State {
         }
     }
 
-    /// No tick stands where the cause is: a root that has ended while its effects last, or one that all nodes share.
+    /// No tick stands at a root that has ended while its effects last.
     fn at_root(&self, layer: Layer, scope: &str, well: &str) -> Cell {
-        let root = self.root.as_ref().filter(|root| blames(&root.finding, layer));
-        let shared = |finding: &str| diagnosis::rule(finding).is_some_and(|rule| rule.ill == Ill::Wrong);
-        let cell = root.filter(|_| self.headline.state >= Level::Degraded).and_then(|root| match &root.scope {
-            own if own == scope => Some(Cell::new(Level::Risk, "was the cause", "it has ended, but its effects last")),
-            all if all == "cluster" && shared(&root.finding) => self.found(layer, all),
-            _ => None,
-        });
-        cell.unwrap_or_else(|| Cell::new(Level::Well, well, ""))
+        let is_root = self.root.as_ref().is_some_and(|root| root.scope == scope && blames(&root.finding, layer));
+        match is_root && self.headline.state >= Level::Degraded {
+            true => Cell::new(Level::Risk, "was the cause", "it has ended, but its effects last"),
+            false => Cell::new(Level::Well, well, ""),
+        }
     }
 }
 

@@ -112,8 +112,6 @@ mod tests {
         };
         assert_eq!(cells(key("host-starved", "cp3"), true, Layer::Host), ["✓ ok", "! starved"]);
         assert_eq!(cells(key("host-starved", "cp3"), false, Layer::Host), ["✓ ok", "! was the cause"]);
-        let full = FindingKey { rule: "etcd-no-space", subject: Subject::Cluster };
-        assert_eq!(cells(full, true, Layer::Etcd), ["✗ no-space"; 2]);
         for rule in defib_engine::diagnosis::ALL.iter().filter(|rule| rule.scope == Scope::Node) {
             for open in [true, false] {
                 assert!(!cells(key(rule.name, "cp3"), open, rule.layer())[1].starts_with('✓'), "{}", rule.name);

@@ -4,12 +4,12 @@ use defib_engine::diagnosis;
 use defib_engine::finding::Layer;
 
 use super::Page;
-use crate::api::{Level, State};
+use crate::api::{Level, State, blames};
 use crate::report::{COLUMNS, wrap};
 
 /// With more nodes than this, or with names that are too long for a column, nodes are shown as rows.
 const NODES_WIDE: usize = 4;
-/// The width of a node's column: the longest cell and a gap.
+/// The least width of a node's column, with a gap.
 const NODE_COLUMNS: usize = 16;
 
 impl State {
@@ -37,16 +37,23 @@ impl State {
                 rows.push((layers().all(|layer| well(layer, node)), format!("{node:<12} {}", row.join("  "))));
             }
         } else {
-            let wide = |text: String| format!("{text:<width$} ", width = NODE_COLUMNS - 1);
-            let names: String = self.nodes.iter().cloned().map(wide).collect();
+            let longest = |node| layers().map(|layer| self.cell(layer, node).to_string().chars().count()).max();
+            let widths: Vec<usize> = self.nodes.iter().map(|node| longest(node).unwrap_or(0)).collect();
+            let wide = |(text, width): (String, &usize)| format!("{text:<0$} ", (NODE_COLUMNS - 1).max(*width));
+            let names: String = self.nodes.iter().cloned().zip(&widths).map(wide).collect();
             header = Some(format!("WHERE      {}", names.trim_end()));
             for layer in layers() {
-                let cells: String = self.nodes.iter().map(|node| wide(self.cell(layer, node).to_string())).collect();
+                let cells = self.nodes.iter().map(|node| self.cell(layer, node).to_string());
+                let cells: String = cells.zip(&widths).map(wide).collect();
                 rows.push((self.nodes.iter().all(|node| well(layer, node)), format!("{:<10} {cells}", layer.name())));
             }
         }
         if self.stands(diagnosis::ETCD_QUORUM_LOST) {
             rows.push((false, format!("{:<10} ✗ lost", "quorum")));
+        } else if let Some(root) = self.root.as_ref().filter(|root| root.scope == "cluster") {
+            // It has no column, and the ticks of all nodes would deny it.
+            let own = layers().find(|layer| blames(&root.finding, *layer) && self.stands(&root.finding));
+            rows.extend(own.map(|layer| (false, format!("{:<10} {}", "cluster", self.cell(layer, "cluster")))));
         }
         let (well, vip) = match self.vip {
             Some(_) => (well(Layer::Vip, "cluster"), self.cell(Layer::Vip, "cluster").to_string()),

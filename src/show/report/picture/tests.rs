@@ -259,3 +259,17 @@ fn what_led_from_the_root_to_the_outage_is_told_by_the_shortest_way() {
     let expected = "cp1 is short of memory: 88 MiB are left → the API server of cp1 does not run";
     assert_eq!((why.as_deref(), report.state.findings[2].key == lost), (Some(expected), true));
 }
+
+#[test]
+fn the_table_stays_aligned_and_has_a_row_for_a_cause_in_the_whole_cluster() {
+    let mut state = report(&["cp1", "cp2"]).state;
+    let of = |layer: &str, rule, scope| Open { layer: layer.to_owned(), ..finding(rule, scope, "seen", &[]) };
+    state.findings =
+        vec![of("apiserver", "apiserver-certificate-expired", "cp1"), of("etcd", "etcd-no-space", "cluster")];
+    state.root = Some(named("etcd-no-space", "cluster"));
+    let lines = status(&state, &[], "defib", 40);
+    let row = |begin: &str| lines.iter().find(|line| line.starts_with(begin)).expect(begin);
+    let column = |begin, text| row(begin).split(text).next().unwrap().chars().count();
+    assert_eq!(column("WHERE", "cp2"), column("apiserver", "✓"), "{lines:#?}");
+    assert!(row("cluster").ends_with("✗ no-space"), "{lines:#?}");
+}

@@ -37,16 +37,13 @@ fn row(scene: &Scene<'_>, layer: Layer) -> Markup {
     let nodes = &scene.watched.nodes;
     // A finding about the whole cluster belongs to no node's column.
     let whole = scene.state.cell(layer, "cluster");
-    let cells: Vec<Cell> = nodes.iter().map(|node| scene.state.cell(layer, node)).collect();
-    // If the cell of every node says the same, a second row adds nothing.
-    let repeats = cells.iter().all(|one| *one == whole);
-    let whole = Some(whole).filter(|whole| whole.level != Level::Well && scene.state.is_judged() && !repeats);
+    let whole = Some(whole).filter(|whole| whole.level != Level::Well && scene.state.is_judged());
     let is_cause = cause(scene.state) == Some(layer);
     html! {
         tr {
             th scope="row" rowspan=(1 + usize::from(whole.is_some())) data-cause[is_cause] { (layer.name()) }
-            @for (node, one) in nodes.iter().zip(&cells) {
-                (cell(one, 1, is_cause || worst(scene, node) == Some(layer)))
+            @for node in nodes {
+                (cell(&scene.state.cell(layer, node), 1, is_cause || worst(scene, node) == Some(layer)))
             }
         }
         @if let Some(whole) = whole { tr.whole { (cell(&whole, nodes.len(), true)) } }
