@@ -108,8 +108,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: defib is cut off from the network'
           description: |-
-            Check the network of defib's host: `ip route`, then `ping` its gateway.
-            defib judges the cluster again as soon as anything answers.
+            Check the network of defib's host: `ip route`, then `ping` its gateway. defib judges the cluster again as soon as anything answers.
           runbook_url: http://127.0.0.1:9870/findings#observer-isolated
 
       - alert: ControlPlaneHostUnreachable
@@ -298,7 +297,7 @@ groups:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is short of memory'
           description: |-
             Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
-            If an API server is down, begin there. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n ADDRESS processes --sort rss`.
+            If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n ADDRESS processes --sort rss`.
             Then raise the API server's memory request. This restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
@@ -615,7 +614,7 @@ groups:
           summary: '{{ $labels.cluster }}: etcd is full and refuses every write'
           description: |-
             On Talos:
-            Make room: `defib recover --playbook reclaim-space`.
+            Make room. This saves a snapshot, drops old revisions and keeps every object. In any mode, it asks first: `defib recover --playbook reclaim-space`.
             Then count the objects of each type: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for Events, Helm secrets and custom resources.
             Without Talos:
             On a control-plane node, as root: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.

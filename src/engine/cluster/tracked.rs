@@ -100,7 +100,7 @@ impl Tracked {
         // The latch closes only after the condition has been clear for a while.
         let over = self.stands() && !self.raised && self.unknown.is_none();
         match self.flaps.as_ref().and_then(Flaps::words) {
-            _ if over => format!("clear now; before: {}", self.text),
+            _ if over => format!("better for now; before: {}", self.text),
             Some(words) => format!("{words}: {}", self.text),
             None => self.text.clone(),
         }

@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "etcd's database has reached its size limit (alarm NOSPACE). Nothing can be written. Running pods continue",
     title: "etcd is full and refuses every write",
     next: &[
-        "Make room: `defib recover --playbook reclaim-space`.",
+        "Make room. This saves a snapshot, drops old revisions and keeps every object. In any mode, it asks first: `defib recover --playbook reclaim-space`.",
         "Then count the objects of each type: `kubectl get --raw /metrics | grep -E 'apiserver_(storage|resource)_objects'`. Look for Events, Helm secrets and custom resources.",
     ],
     without_talos: &[

@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "{node} is short of memory",
     next: &[
         MORE,
-        "If an API server is down, begin there. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n {address} processes --sort rss`.",
+        "If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n {address} processes --sort rss`.",
         REQUEST,
     ],
     without_talos: &[],

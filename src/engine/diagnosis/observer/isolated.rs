@@ -15,8 +15,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "neither the cluster nor the network check addresses (`canaries`) answer. defib's own network is probably down. The cluster may be fine",
     title: "defib is cut off from the network",
     next: &[
-        "Check the network of defib's host: `ip route`, then `ping` its gateway.",
-        "defib judges the cluster again as soon as anything answers.",
+        "Check the network of defib's host: `ip route`, then `ping` its gateway. defib judges the cluster again as soon as anything answers.",
     ],
     without_talos: &[],
     part: Part::Sight,
