@@ -99,14 +99,17 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
     let root = root(status);
     let also = root.map_or_else(Vec::new, |root| others(status, root));
     let (cause, sure) = cause(status).unzip();
+    let began = began(state, status);
+    // The state counts from the end of the last outage. What changed since its trouble began is no suspect.
+    let ended = status.outage_ended.filter(|_| state != Level::Outage);
     Headline {
         state,
         sentence: sentence(about, state, status),
         affected: affected(state, status),
-        since_ms: since(state, status),
+        since_ms: began.map(|began| began.max(ended.map_or(began, |ended| ended.0))),
         cause,
         sure: sure.map(|sure| sure.name().to_owned()),
-        changed: crate::changed::line(status, root, since(state, status)),
+        changed: crate::changed::line(status, root, began),
         doing: about.typed(&doing(about, status)),
         next: next(about, (state, status), root, &also).iter().map(|step| about.typed(step)).collect(),
         also: also.iter().map(|alike| title(alike)).collect(),
@@ -179,9 +182,9 @@ fn follows(status: &Status, key: &FindingKey, root: &FindingKey) -> bool {
     false
 }
 
-/// The begin of the current state, Unix milliseconds: of the outage, or of the first loss in any incident, or of the
-/// first risk. It is never earlier than the end of the last outage. None if the cluster is healthy.
-fn since(state: Level, status: &Status) -> Option<i64> {
+/// The begin of the trouble, Unix milliseconds: of the outage, or of the first loss in any incident, or of the first
+/// risk. None if the cluster is healthy.
+fn began(state: Level, status: &Status) -> Option<i64> {
     let found = |key: &FindingKey| status.findings.iter().find(|finding| finding.key == *key);
     let first = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.since.0).min();
     let outage = |finding: &&Finding| state == Level::Outage && Level::of_rule(finding.key.rule) == Some(state);
@@ -195,9 +198,7 @@ fn since(state: Level, status: &Status) -> Option<i64> {
         first(&mut incident.findings.iter().filter_map(found).filter(lost)).map(|since| since.min(opened))
     };
     let risk = || first(&mut status.findings.iter().filter(|finding| finding.class == Class::Risk));
-    let since = status.incidents.iter().filter_map(began).min().or_else(risk);
-    let ended = status.outage_ended.filter(|_| state != Level::Outage);
-    since.map(|since| since.max(ended.map_or(since, |ended| ended.0)))
+    status.incidents.iter().filter_map(began).min().or_else(risk)
 }
 
 #[cfg(test)]

@@ -5,14 +5,12 @@ use defib_engine::finding::{Class, FindingKey};
 use defib_engine::status::{Finding, Status};
 
 use super::doing::waits_for_recover;
-use crate::api::{About, Level};
+use crate::api::{About, Level, blocked};
 
 /// The first step if the root began on most nodes together.
 const SHARED: &str = "Look for what these nodes share before you restart one: a roll-out, a webhook, the load balancer, the network, their power.";
 /// How the first step begins if a repair lacks only an operator's command or approval.
 pub const RECOVER: &str = "Let defib repair it.";
-/// The step if defib cannot say whether the API works.
-const LOOK_YOURSELF: &str = "See for yourself whether the API works: `kubectl get --raw /readyz`.";
 
 /// What a person can do: the first step for each cause, then the remaining steps for the root. While a playbook repairs
 /// a node, no step for that node is shown.
@@ -44,20 +42,33 @@ pub(super) fn next(
     let others = also.iter().filter_map(|alike| steps(alike.first()?).into_iter().next());
     let shared = status.shared.as_ref().filter(|_| treated.is_none()).map(|_| SHARED.to_owned());
     // If the root has ended, what it has left behind comes first. But a kill frees memory only until the next start.
-    let is_memory = root.and_then(|root| diagnosis::rule(root.rule)).is_some_and(|rule| rule.part == Part::Memory);
-    let (first, ended) = match is_memory || status.findings.iter().any(|one| Some(&one.key) == root) {
+    let part = root.and_then(|root| diagnosis::rule(root.rule)).map(|rule| rule.part);
+    let (first, ended) = match part == Some(Part::Memory) || status.findings.iter().any(|one| Some(&one.key) == root) {
         true => (first, None),
         false => (None, first),
     };
     // The root's own step may name the playbook.
     let has_it = first.as_ref().is_some_and(|step| step.contains("--playbook"));
     let recover = waits_for_recover(about.mode, status) && !has_it;
-    let recover = recover.then(|| format!("{RECOVER} It asks first: `defib recover`."));
-    let approve =
-        status.proposal.as_ref().map(|one| format!("{RECOVER} It waits for you: `defib approve {}`.", one.run));
-    let look = (state == Level::Unknown).then(|| LOOK_YOURSELF.to_owned());
-    let lead = wait.or(approve).or(recover).into_iter().chain(shared);
-    lead.chain(first).chain(others).chain(ended).chain(own).chain(look).collect()
+    let recover =
+        recover.then(|| format!("{RECOVER} In any mode, this shows the plan and asks first: `defib recover`."));
+    let lead = wait.or_else(|| approve(status)).or(recover).into_iter().chain(shared);
+    let mut all: Vec<String> = lead.chain(first).chain(others).chain(ended).chain(own).collect();
+    if state == Level::Unknown {
+        // Nobody should change a cluster before they know that it fails. A fault of defib's own can be mended at once.
+        let at = if matches!(part, Some(Part::Sight | Part::Own)) { all.len() } else { 0 };
+        let whence = if status.cut_off { "from another machine" } else { "for yourself" };
+        all.insert(at, format!("See {whence} whether the API works: `kubectl get --raw /readyz`."));
+    }
+    all
+}
+
+/// The step if a proven playbook waits for its approval. Nobody is urged to run an unproven one.
+fn approve(status: &Status) -> Option<String> {
+    let one = status.proposal.as_ref()?;
+    let plans = blocked::plans(status, status.now.mono);
+    let is_proven = plans.iter().any(|plan| plan.playbook == one.playbook && !plan.unproven);
+    is_proven.then(|| format!("{RECOVER} It waits for you: `defib approve {}`.", one.run))
 }
 
 /// What a person can do about an open finding; empty for a risk that is not present now.

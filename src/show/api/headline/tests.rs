@@ -2,7 +2,7 @@
 
 use defib_engine::finding::{Layer, Subject};
 use defib_engine::hold::{AUTHORITY, Hold, Judgement, Lift};
-use defib_engine::observation::ProbeKind;
+use defib_engine::observation::{Changed, ProbeKind, Sort};
 use defib_engine::proof::Proof;
 use defib_engine::reason::{Reason, UnknownReason};
 use defib_engine::record::IncidentState;
@@ -237,11 +237,34 @@ fn the_title_and_the_steps_are_about_the_same_risk_and_workers_go_first() {
 }
 
 #[test]
-fn the_approval_of_a_proposal_is_the_first_step() {
+fn the_approval_of_a_proven_playbook_is_the_first_step() {
     let (playbook, node) = ("revive-vip".to_owned(), "cp1".to_owned());
+    let (finding, judgement, proof) = (key("vip-lost"), Judgement::default(), Proof::Drilled { test: "", often: "" });
+    let decisions = vec![Decision { playbook: playbook.clone(), node: node.clone(), finding, judgement, proof }];
     let proposal = Some(Proposed { run: "R-3".to_owned(), playbook, node, until: UnixMs(0) });
-    let next = told(&Status { proposal, ..cluster(&["vip-lost"]) }).next;
+    let mut status = Status { proposal, decisions, ..cluster(&["vip-lost"]) };
+    let next = told(&status).next;
     assert!(next[0].ends_with("`defib approve R-3`.") && next.len() > 1, "{next:?}");
+    status.decisions[0].proof = Proof::Unproven;
+    assert_eq!(told(&status).next, next[1..]);
+}
+
+#[test]
+fn who_does_not_know_whether_the_cluster_fails_looks_before_changing_it() {
+    let mut status = cluster(&["apiserver-certificate-expired cp1"]);
+    let why = UnknownReason::NotSeen(ProbeKind::Apiserver);
+    status.unknown.push(Unknown { key: key("vip-lost"), layer: Layer::Vip, class: Class::Outage, why });
+    assert!(told(&status).next[0].starts_with("See for yourself"));
+    let next = told(&Status { cut_off: true, ..cluster(&["observer-isolated"]) }).next;
+    assert!(next[0].contains("`ip route`") && next[1].starts_with("See from another machine"), "{next:?}");
+}
+
+#[test]
+fn the_repair_that_ended_an_outage_is_no_suspect_for_what_is_left_of_it() {
+    let (at, text) = (UnixMs(55_000), "defib ran it".to_owned());
+    let changes = [Changed { sort: Sort::Action, node: None, earliest: at, latest: at, text }].into();
+    let left = told(&Status { changes, outage_ended: Some(UnixMs(60_000)), ..cluster(&["machine-unreachable cp3"]) });
+    assert_eq!((left.since_ms, left.changed), (Some(60_000), None));
 }
 
 #[test]
