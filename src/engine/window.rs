@@ -211,7 +211,10 @@ impl Windows {
                 if Duration::from_millis(moved) >= CLOCK_JUMP {
                     self.clock_jumps.insert(node.clone(), at);
                 }
-                if !samples.push(at, machine, |a, b| b.cpu.total_s() >= a.cpu.total_s()) {
+                // A counter can also fall without a boot. Then the kernel names the same start as before.
+                let started = |one: &TalosMachine| Some(one.boot_time_s).filter(|at| *at > 0);
+                let same_kernel = samples.0.back().and_then(|(_, one)| started(one)) == Some(machine.boot_time_s);
+                if !samples.push(at, machine, |a, b| b.cpu.total_s() >= a.cpu.total_s()) && !same_kernel {
                     remember(self.boots.entry(node.clone()).or_default(), at);
                 }
             }
@@ -484,6 +487,17 @@ mod tests {
             assert!(windows.etcd(&node).is_none(), "{count} {start_s}");
             scrape(&mut windows, 30, count + 1.0, start_s);
             assert!(windows.etcd(&node).is_some_and(|window| window.length == Duration::from_secs(10)));
+        }
+    }
+
+    #[test]
+    fn a_counter_that_falls_is_no_boot_while_the_kernel_names_the_same_start() {
+        let (mut windows, node) = (Windows::default(), "cp1".to_owned());
+        for (at_s, steal_s, boot_time_s, boots) in [(0, 90.0, 500, 0), (10, 50.0, 500, 0), (20, 1.0, 900, 1)] {
+            let cpu = CpuTimes { steal_s, ..CpuTimes::default() };
+            let machine = TalosMachine { cpu, boot_time_s, ..TalosMachine::default() };
+            see(&mut windows, at_s, ProbeKind::TalosMachine, Facts::TalosMachine(machine.into()));
+            assert_eq!((windows.steal_percent(&node), windows.boots_since(&node, Tick(0))), (None, boots));
         }
     }
 
