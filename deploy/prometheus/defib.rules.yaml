@@ -183,7 +183,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the virtual machine of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is paused'
           description: |-
-            Check the host's storage first: a full or broken disk pauses VMs.
+            A full or broken disk pauses VMs. Check the storage first, on the Proxmox host: `pvesm status`.
             Then resume the VM on the Proxmox host: `qm resume VMID`.
           runbook_url: http://127.0.0.1:9870/findings#vm-paused
 
@@ -296,8 +296,8 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is short of memory'
           description: |-
-            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
-            If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n ADDRESS processes --sort rss`.
+            See who uses the memory: `talosctl -n ADDRESS processes --sort rss`. If one process grows without end, more memory only buys time.
+            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time. If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`.
             Then raise the API server's memory request. This restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.
           runbook_url: http://127.0.0.1:9870/findings#machine-memory-short
 
@@ -422,7 +422,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: etcd on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
-            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
+            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time. If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`.
             If etcd grows at every start, take back the last change of its settings, such as its compaction.
           runbook_url: http://127.0.0.1:9870/findings#etcd-oom-killed
 
@@ -600,11 +600,11 @@ groups:
           description: |-
             On Talos:
             See why: `talosctl -n ADDRESS logs etcd`.
-            If it does not catch up, remove it: `talosctl -n OTHER etcd remove-member ID`, with the ID from `talosctl -n OTHER etcd members`.
+            If it does not catch up, remove it. Find the ID: `talosctl -n OTHER etcd members`. Then: `talosctl -n OTHER etcd remove-member ID`.
             Then let the node join again: `talosctl -n ADDRESS reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false` erases its data. If etcd has a partition of its own (Talos 1.14 and newer), write `ETCD,EPHEMERAL`.
             Without Talos:
             On a control-plane node, as root: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key "$@"; }`.
-            Let it vote: `etcdctl member promote ID`, with the ID from `etcdctl member list`.
+            Let it vote. Find the ID: `etcdctl member list`. Then: `etcdctl member promote ID`.
             See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-learner-stuck
 
@@ -673,7 +673,7 @@ groups:
           description: |-
             On Talos:
             Bring that node back.
-            If you cannot, see why the others fail: `talosctl -n ADDRESS logs -k ID`, with the ID from `talosctl -n ADDRESS containers -k`.
+            If you cannot, see why the others fail. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
             Bring that node back.
             If you cannot, put a working address first in `--etcd-servers`, in `/etc/kubernetes/manifests/kube-apiserver.yaml` on the other nodes.
@@ -693,7 +693,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} was OOM-killed'
           description: |-
-            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time.
+            Give NODE more memory. On the Proxmox host: `qm set VMID --memory MIB`, then `qm reboot VMID`. Change one node at a time. If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`.
             Then raise the API server's memory request. This restarts it: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: SIZE}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.
             If the API server reached its own memory limit, raise that: `talosctl -n ADDRESS patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: SIZE}}}}}'`. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-oom-killed
@@ -713,7 +713,7 @@ groups:
           summary: '{{ $labels.cluster }}: another process holds the port of the API server on {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }}'
           description: |-
             See which: `talosctl -n ADDRESS netstat -lp`.
-            If it is an old API server, end its container: `talosctl -n ADDRESS restart -k ID`, with the ID from `talosctl -n ADDRESS containers -k`.
+            If it is an old API server, end its container. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS restart -k ID`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-port-taken
 
       - alert: ControlPlaneApiserverCannotUseEtcd
@@ -723,7 +723,7 @@ groups:
           description: |-
             On Talos:
             Check its client certificate for etcd, its `--etcd-servers`, and the firewall on port 2379.
-            See its log: `talosctl -n ADDRESS logs -k ID`, with the ID from `talosctl -n ADDRESS containers -k`.
+            See its log. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
             Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on port 2379.
             See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
@@ -735,7 +735,7 @@ groups:
           summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} crashed, and the kubelet waits before it starts it again'
           description: |-
             On Talos:
-            See why it crashed: `talosctl -n ADDRESS logs -k ID`, with the ID from `talosctl -n ADDRESS containers -k`.
+            See why it crashed. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             If `poststarthook/rbac/bootstrap-roles` fails at every start, look for an admission webhook on roles that has no pod.
             Fix the cause. Then skip the back-off: `talosctl -n ADDRESS service kubelet restart`.
             Without Talos:
@@ -749,7 +749,7 @@ groups:
           summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not run'
           description: |-
             On Talos:
-            See why it stopped: `talosctl -n ADDRESS logs -k ID`, with the ID from `talosctl -n ADDRESS containers -k`.
+            See why it stopped. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
             See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
             If there is no container, see why: `journalctl -u kubelet -n 100 --no-pager`.
@@ -763,7 +763,7 @@ groups:
           description: |-
             On Talos:
             See its log: `talosctl -n ADDRESS logs -k kube-system/kube-apiserver-NODE:kube-apiserver`.
-            Restart its container: `talosctl -n ADDRESS restart -k ID`, with the ID from `talosctl -n ADDRESS containers -k`.
+            Restart its container. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS restart -k ID`.
             Without Talos:
             See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
             Restart its container: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.
@@ -855,7 +855,7 @@ groups:
           summary: '{{ $labels.cluster }}: no controller manager runs'
           description: |-
             On Talos:
-            See why: `talosctl -n ADDRESS logs -k ID`, with the ID from `talosctl -n ADDRESS containers -k`.
+            See why. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
             See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`.
             See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
@@ -876,7 +876,7 @@ groups:
           summary: '{{ $labels.cluster }}: no scheduler runs'
           description: |-
             On Talos:
-            See why: `talosctl -n ADDRESS logs -k ID`, with the ID from `talosctl -n ADDRESS containers -k`.
+            See why. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
             See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-scheduler$'`.
             See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
@@ -929,7 +929,7 @@ groups:
             On Talos:
             Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
             Talos VIP: restart the kubelet on the node that holds it: `talosctl -n HOLDER service kubelet restart`.
-            kube-vip: restart its container there: `talosctl -n HOLDER restart -k ID`, with the ID from `talosctl -n HOLDER containers -k`.
+            kube-vip: restart its container there. Find the ID: `talosctl -n HOLDER containers -k`. Then: `talosctl -n HOLDER restart -k ID`.
             Without Talos:
             Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
             See which node holds the address. On each: `ip address | grep -F ' VIP/'`.

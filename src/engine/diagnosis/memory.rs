@@ -142,12 +142,14 @@ pub(crate) fn values(view: &View<'_>, node: &NodeName, within: Duration) -> Valu
     let given = vital.is_none() && history.is_some_and(|history| history.was_enlarged(view.now));
     let suffices = !short && (given || limit.is_some());
     let unless = |needless: bool, value: String| if needless { String::new() } else { value };
-    place::values([
+    let named = advice.kill.map(|_| (place::SEE_USERS, String::new()));
+    let figures = [
         (place::MEMORY_FIGURES, format!(", {}", advice.figures())),
         (place::MIB, unless(suffices, (advice.needs_bytes / MIB).to_string())),
         (place::REQUEST, unless(limit.is_some(), quantity(advice.request_bytes()))),
         (place::LIMIT, limit.map(raised_limit).map(quantity).unwrap_or_default()),
-    ])
+    ];
+    place::values(figures.into_iter().chain(named))
 }
 
 /// What grew on a node in the hour that ended this long ago, to end a sentence; empty if nothing grew by a twentieth of

@@ -47,6 +47,8 @@ pub(crate) struct Named {
 
 /// What a machine has and needs, and who used it, to follow `more memory`.
 pub(crate) const MEMORY_FIGURES: Named = Named { written: "{memory-figures}", unknown: "" };
+/// The words before the command that shows who uses the memory; empty: the kernel has named them.
+pub(crate) const SEE_USERS: Named = Named { written: "{see-users}", unknown: "See who uses the memory" };
 /// The memory that a machine needs, in MiB; empty: it has enough.
 pub(crate) const MIB: Named = Named { written: "{mib}", unknown: "MIB" };
 /// The API server's memory request; empty: it needs a higher limit first.
@@ -80,6 +82,7 @@ const NAMED: &[Named] = &[
     WORKER_ADDRESS,
     WORKER_VM,
     MEMORY_FIGURES,
+    SEE_USERS,
     MIB,
     REQUEST,
     LIMIT,
@@ -94,7 +97,7 @@ const NAMED: &[Named] = &[
     DEFIB_HOST,
 ];
 /// A step with one of these is left out while its text is empty.
-const DECISIVE: &[Named] = &[MIB, REQUEST, LIMIT];
+const DECISIVE: &[Named] = &[SEE_USERS, MIB, REQUEST, LIMIT];
 
 impl Named {
     fn name(self) -> &'static str {

@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the API server of {node} cannot use etcd, although etcd works",
     next: &[
         "Check its client certificate for etcd, its `--etcd-servers`, and the firewall on port 2379.",
-        "See its log: `talosctl -n {address} logs -k ID`, with the ID from `talosctl -n {address} containers -k`.",
+        "See its log. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
     ],
     without_talos: &[
         "Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on port 2379.",

@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
     name: "controller-manager-down",
     meaning: "kube-controller-manager has run, or renewed its lease, on no node for a minute. Deployments do not roll out, failed pods are not replaced, and Services are not updated. Running pods continue",
     title: "no controller manager runs",
-    next: &["See why: `talosctl -n {any} logs -k ID`, with the ID from `talosctl -n {any} containers -k`."],
+    next: &["See why. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`."],
     without_talos: &[
         "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`.",
         "See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.",

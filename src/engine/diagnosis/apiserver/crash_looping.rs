@@ -23,7 +23,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the API server does not run, and the kubelet is in back-off (CrashLoopBackOff, up to 5 minutes). Or it was started at least three times within ten minutes and does not answer",
     title: "the API server of {node} crashed, and the kubelet waits before it starts it again",
     next: &[
-        "See why it crashed: `talosctl -n {address} logs -k ID`, with the ID from `talosctl -n {address} containers -k`.",
+        "See why it crashed. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
         "If `poststarthook/rbac/bootstrap-roles` fails at every start, look for an admission webhook on roles that has no pod.",
         "Fix the cause. Then skip the back-off: `talosctl -n {address} service kubelet restart`.",
     ],

@@ -14,7 +14,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the machine answers, but the API server's port is closed or its container does not run",
     title: "the API server of {node} does not run",
     next: &[
-        "See why it stopped: `talosctl -n {address} logs -k ID`, with the ID from `talosctl -n {address} containers -k`.",
+        "See why it stopped. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
     ],
     without_talos: &[
         API_LOG,

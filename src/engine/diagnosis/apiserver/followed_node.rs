@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the other API servers failed right after one node was lost",
     next: &[
         "Bring that node back.",
-        "If you cannot, see why the others fail: `talosctl -n {any} logs -k ID`, with the ID from `talosctl -n {any} containers -k`.",
+        "If you cannot, see why the others fail. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`.",
     ],
     without_talos: &[
         "Bring that node back.",

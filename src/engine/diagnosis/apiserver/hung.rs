@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the API server of {node} does not answer",
     next: &[
         "See its log: `talosctl -n {address} logs -k kube-system/kube-apiserver-{node}:kube-apiserver`.",
-        "Restart its container: `talosctl -n {address} restart -k ID`, with the ID from `talosctl -n {address} containers -k`.",
+        "Restart its container. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
     ],
     without_talos: &[
         API_LOG,

@@ -15,7 +15,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "etcd's data went back on most members, as after a restore, and this API server has not restarted since",
     title: "etcd's data went back, and the API server of {node} still has the newer state",
     next: &[
-        "Restart the API servers one after the other: `talosctl -n {address} restart -k ID`, with the ID from `talosctl -n {address} containers -k`.",
+        "Restart the API servers one after the other. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
         "Then restart the controller manager, the scheduler and your own controllers.",
     ],
     without_talos: &[

@@ -17,7 +17,7 @@ use crate::time::Human;
 use crate::view::View;
 
 /// The first step against every shortage of memory.
-pub(crate) const MORE: &str = "Give {node} more memory{memory-figures}. On {own-host}: `qm set {vm} --memory {mib}`, then `qm reboot {vm}`. Change one node at a time.";
+pub(crate) const MORE: &str = "Give {node} more memory{memory-figures}. On {own-host}: `qm set {vm} --memory {mib}`, then `qm reboot {vm}`. Change one node at a time. If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`.";
 /// Talos requests 512 MiB for it. That gave it an `oom_score_adj` of 827 in incident B.
 pub(crate) const REQUEST: &str = "Then raise the API server's memory request. This restarts it: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {requests: {memory: {request}}}}}}'`. Stay below its limit. From Talos 1.14 on, see `KubeAPIServerConfig`.";
 

@@ -15,7 +15,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "another process holds the port of the API server on {node}",
     next: &[
         "See which: `talosctl -n {address} netstat -lp`.",
-        "If it is an old API server, end its container: `talosctl -n {address} restart -k ID`, with the ID from `talosctl -n {address} containers -k`.",
+        "If it is an old API server, end its container. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
     ],
     without_talos: &[],
     part: Part::Api,

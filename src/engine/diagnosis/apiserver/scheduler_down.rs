@@ -13,7 +13,7 @@ pub(crate) static RULE: Rule = Rule {
     name: "scheduler-down",
     meaning: "kube-scheduler has run, or renewed its lease, on no node for a minute. New pods stay Pending. Running pods continue",
     title: "no scheduler runs",
-    next: &["See why: `talosctl -n {any} logs -k ID`, with the ID from `talosctl -n {any} containers -k`."],
+    next: &["See why. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`."],
     without_talos: &[
         "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-scheduler$'`.",
         "See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.",

@@ -18,12 +18,12 @@ pub(crate) static RULE: Rule = Rule {
     title: "{node} joined etcd, but never became a voter",
     next: &[
         "See why: `talosctl -n {address} logs etcd`.",
-        "If it does not catch up, remove it: `talosctl -n {other} etcd remove-member ID`, with the ID from `talosctl -n {other} etcd members`.",
+        "If it does not catch up, remove it. Find the ID: `talosctl -n {other} etcd members`. Then: `talosctl -n {other} etcd remove-member ID`.",
         "Then let the node join again: `talosctl -n {address} reset --system-labels-to-wipe EPHEMERAL --reboot --graceful=false` erases its data. If etcd has a partition of its own (Talos 1.14 and newer), write `ETCD,EPHEMERAL`.",
     ],
     without_talos: &[
         ETCDCTL,
-        "Let it vote: `etcdctl member promote ID`, with the ID from `etcdctl member list`.",
+        "Let it vote. Find the ID: `etcdctl member list`. Then: `etcdctl member promote ID`.",
         ETCD_LOG,
     ],
     part: Part::Joined,

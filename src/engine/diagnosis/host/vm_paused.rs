@@ -15,7 +15,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the hypervisor reports that the node's virtual machine stands still: paused by a person or because of a disk error, suspended, or waiting after a reset (`prelaunch`)",
     title: "the virtual machine of {node} is paused",
     next: &[
-        "Check the host's storage first: a full or broken disk pauses VMs.",
+        "A full or broken disk pauses VMs. Check the storage first, on {own-host}: `pvesm status`.",
         "Then resume the VM on {own-host}: `qm resume {vm}`.",
     ],
     without_talos: &[],

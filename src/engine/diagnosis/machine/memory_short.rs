@@ -20,8 +20,8 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "less than 10 % of the machine's memory is available (clears from 15 %). The kernel may soon kill a process, such as the API server",
     title: "{node} is short of memory",
     next: &[
+        "{see-users}: `talosctl -n {address} processes --sort rss`. If one process grows without end, more memory only buys time.",
         MORE,
-        "If an API server is down, begin with its node. Go on when `defib check` shows `✓ ok`. See who uses it: `talosctl -n {address} processes --sort rss`.",
         REQUEST,
     ],
     without_talos: &[],

@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
     next: &[
         "Use a node's own address for now: `kubectl -s https://{ready}:6443 get nodes`.",
         "Talos VIP: restart the kubelet on the node that holds it: `talosctl -n {holder} service kubelet restart`.",
-        "kube-vip: restart its container there: `talosctl -n {holder} restart -k ID`, with the ID from `talosctl -n {holder} containers -k`.",
+        "kube-vip: restart its container there. Find the ID: `talosctl -n {holder} containers -k`. Then: `talosctl -n {holder} restart -k ID`.",
     ],
     without_talos: &[
         USE_A_NODE,
