@@ -7,7 +7,7 @@ mod doing;
 mod sentence;
 mod steps;
 
-use defib_engine::diagnosis::{self, Ill, Part, Rule};
+use defib_engine::diagnosis::{self, Part, Rule};
 use defib_engine::finding::{Class, FindingKey};
 use defib_engine::incident::Incident;
 use defib_engine::observation::ProbeKind;
@@ -136,11 +136,11 @@ fn ranked_risks(status: &Status) -> Vec<&Finding> {
     let mut risks: Vec<&Finding> = status.findings.iter().filter(|finding| finding.class == Class::Risk).collect();
     risks.sort_by_key(|one| {
         let theirs = diagnosis::rule(one.key.rule).filter(|rule| is_about_workers(rule));
-        // The map links no findings about workers.
-        let is_symptom = theirs.map_or(!one.explained_by.is_empty(), |rule| rule.ill == Ill::Aside);
+        // The map links no findings about workers, but lists the reasons first.
+        let place = theirs.and_then(|own| diagnosis::ALL.iter().position(|rule| rule.name == own.name));
         // A weak control plane makes healthy workers flap.
         let hits_pods = theirs.is_some_and(|rule| rule.name != "nodes-flapping");
-        (!hits_pods, status.passing.contains(&one.key), is_symptom)
+        (!hits_pods, status.passing.contains(&one.key), !one.explained_by.is_empty(), place)
     });
     risks
 }

@@ -11,6 +11,8 @@ use crate::api::{About, Level, blocked};
 const SHARED: &str = "Look for what these nodes share before you restart one: a roll-out, a webhook, the load balancer, the network, their power.";
 /// How the first step begins if a repair lacks only an operator's command or approval.
 pub const RECOVER: &str = "Let defib repair it.";
+/// The command if defib cannot say whether the API works.
+const READYZ: &str = "`kubectl get --raw /readyz`";
 
 /// What a person can do: the first step for each cause, then the remaining steps for the root. While a playbook repairs
 /// a node, no step for that node is shown.
@@ -52,15 +54,11 @@ pub(super) fn next(
     let recover = waits_for_recover(about.mode, status) && !has_it;
     let recover =
         recover.then(|| format!("{RECOVER} In any mode, this shows the plan and asks first: `defib recover`."));
-    let lead = wait.or_else(|| approve(status)).or(recover).into_iter().chain(shared);
-    let mut all: Vec<String> = lead.chain(first).chain(others).chain(ended).chain(own).collect();
-    if state == Level::Unknown {
-        // Nobody should change a cluster before they know that it fails. A fault of defib's own can be mended at once.
-        let at = if matches!(part, Some(Part::Sight | Part::Own)) { all.len() } else { 0 };
-        let whence = if status.cut_off { "from another machine" } else { "for yourself" };
-        all.insert(at, format!("See {whence} whether the API works: `kubectl get --raw /readyz`."));
-    }
-    all
+    // Nobody should change anything before they know whether the cluster fails.
+    let whence = if status.cut_off { "from another machine" } else { "for yourself" };
+    let look = (state == Level::Unknown).then(|| format!("See {whence} whether the API works: {READYZ}."));
+    let lead = look.into_iter().chain(wait.or_else(|| approve(status)).or(recover)).chain(shared);
+    lead.chain(first).chain(others).chain(ended).chain(own).collect()
 }
 
 /// The step if a proven playbook waits for its approval. Nobody is urged to run an unproven one.

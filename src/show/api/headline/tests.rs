@@ -227,7 +227,10 @@ fn the_title_and_the_steps_are_about_the_same_risk_and_workers_go_first() {
         assert!(next[0].ends_with(&steps(watched.about(Mode::Observe), status, &key)[0]), "{next:?}");
     };
     is_about(&at_risk(&["machine-disk-low cp1", "nodes-lost"]), "nodes-lost");
-    is_about(&at_risk(&["machine-disk-low cp1", "nodes-lost", "workers-vm-ended"]), "workers-vm-ended");
+    is_about(
+        &at_risk(&["machine-disk-low cp1", "nodes-lost", "workers-starved", "workers-vm-ended"]),
+        "workers-vm-ended",
+    );
     is_about(&at_risk(&["machine-memory-short cp1", "nodes-flapping"]), "machine-memory-short cp1");
     let mut two = at_risk(&["etcd-slow-disk cp1", "host-starved cp1"]);
     two.findings[0].explained_by.push(key("host-starved cp1"));
@@ -256,7 +259,7 @@ fn who_does_not_know_whether_the_cluster_fails_looks_before_changing_it() {
     status.unknown.push(Unknown { key: key("vip-lost"), layer: Layer::Vip, class: Class::Outage, why });
     assert!(told(&status).next[0].starts_with("See for yourself"));
     let next = told(&Status { cut_off: true, ..cluster(&["observer-isolated"]) }).next;
-    assert!(next[0].contains("`ip route`") && next[1].starts_with("See from another machine"), "{next:?}");
+    assert!(next[0].starts_with("See from another machine") && next[1].contains("`ip route`"), "{next:?}");
 }
 
 #[test]
