@@ -34,7 +34,7 @@ fn last_outage(report: Option<&Postmortem>, scene: &Scene<'_>) -> Markup {
         (words::ago(report.began_ms, scene.age, scene.live)) " ago" @if let Some(lasted) = lasted { ", for " (lasted) }
     };
     let more = html! {
-        @if let Some(root) = &report.root { (words::capital(&title(&root.finding, [root.scope.as_str()]))) ". " }
+        @if let Some(root) = &report.root { "The cause was: " (title(&root.finding, [root.scope.as_str()])) ". " }
         a href=(address::incident(&report.cluster, &report.incident)) { "Report of " (report.incident) }
     };
     fact(HEADING, &value, &more)

@@ -87,8 +87,8 @@ pub(super) fn steps<'a>(all: impl IntoIterator<Item = &'a String>) -> Markup {
 }
 
 /// A step for a person. A colon announces the commands to type, up to the end of the sentence. These can be copied, and
-/// those that the sentence [`asks_for`]. Other code is only mentioned, and may be what nobody should type. A sentence's
-/// only command has a line of its own.
+/// those that the sentence [`asks_for`]. Other code is only mentioned, and may be what nobody should type. A command
+/// before a full stop or a comma has a line of its own instead.
 pub(super) fn step(text: &str) -> Markup {
     let mut parts = text.split('`');
     let mut before = parts.next().unwrap_or_default();
@@ -99,7 +99,7 @@ pub(super) fn step(text: &str) -> Markup {
         let colon = before.trim_end().ends_with(':');
         announced = colon || (announced && !before.contains('.'));
         let copied = (announced || asks_for(before, code, after)) && code.contains(' ');
-        let ends = after.strip_prefix('.').filter(|_| copied && (colon || !announced));
+        let ends = after.strip_prefix(['.', ',']).filter(|_| copied);
         all.push(html! {
             @if copied { (command(code, ends.is_some())) } @else { code { (code) } }
             (ends.unwrap_or(after))
@@ -145,7 +145,9 @@ mod tests {
         assert!(alone.contains(r#"<span class="command alone"><code tabindex="0">qm set 201 --cpulimit 4</code>"#));
         assert!(alone.ends_with("</button></span> Then wait."), "{alone}");
         let within = shown("Restart it: `qm stop 1`, then `qm start 1`.");
-        assert!(within.matches("<button").count() == 2 && !within.contains("alone") && within.ends_with('.'));
+        assert!(
+            within.matches("<button").count() == 2 && within.contains("</span> then ") && within.ends_with("</span>")
+        );
         assert_eq!(shown("Do not use `talosctl reset`."), "Do not use <code>talosctl reset</code>.");
         assert_eq!(shown("Set `bwlimit`."), "Set <code>bwlimit</code>.");
         assert_eq!(shown("Look: `qm list`. Do not use `qm destroy`.").matches("<button").count(), 1);
