@@ -106,8 +106,11 @@ fn steps_are_at_hand(browser: &mut Browser) {
 fn other_pages(browser: &mut Browser, report: &str) {
     let recovery = format!("{PAGE}/recover");
     for (address, words) in [(report, "Timeline (UTC)"), (recovery.as_str(), "defib recommends no action")] {
-        browser.go(address);
-        browser.until(words, SOON, &text(words));
+        // These pages do not update themselves, and defib may see late that healing has restarted the kubelets.
+        await_that(words, SOON, || {
+            browser.go(address);
+            browser.value(&text(words)) == true
+        });
         browser.is_for_everybody(address);
         browser.fits(NARROW);
         browser.size(WIDE.0, WIDE.1);
