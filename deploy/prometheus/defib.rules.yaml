@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the hypervisor host of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} does not answer'
           description: |-
-            Check the host's power and network, at its console or its remote management (BMC).
+            Check the power and network of the Proxmox host, at its console or its remote management (BMC).
           runbook_url: http://127.0.0.1:9870/findings#host-unreachable
 
       - alert: ControlPlaneHostNoQuorum
@@ -265,7 +265,7 @@ groups:
           description: |-
             On Talos:
             If the Proxmox host is busy, limit the busiest other VM there, and wait a minute: `qm set VMID --cpulimit CORES`.
-            If it stays frozen, restart NODE with its reset button, in the hypervisor or on the machine. Do not use `talosctl reset`: it erases the node.
+            If it stays frozen, press the reset button of NODE, or on the Proxmox host: `qm reset VMID`. Do not use `talosctl reset`: it erases the node.
             If it freezes again, check its storage.
             Without Talos:
             Power-cycle NODE in its hypervisor or at its console.

@@ -7,7 +7,7 @@
 pub(crate) const PROGRAMS: [&str; 8] = ["qm", "pct", "pvecm", "pveum", "pvesm", "ha-manager", "zpool", "omnictl"];
 
 /// A command with its arguments, and its flags. A value is `TEXT`, a range of numbers, or a choice.
-const SYNOPSES: [(&str, &[&str]); 23] = [
+const SYNOPSES: [(&str, &[&str]); 24] = [
     (
         "qm set 100..999999999",
         &[
@@ -23,6 +23,7 @@ const SYNOPSES: [(&str, &[&str]); 23] = [
     ("qm start 100..999999999", &[]),
     ("qm stop 100..999999999", &[]),
     ("qm reboot 100..999999999", &[]),
+    ("qm reset 100..999999999", &[]),
     ("qm resume 100..999999999", &[]),
     ("qm unlock 100..999999999", &[]),
     ("qm status 100..999999999", &[]),

@@ -143,8 +143,9 @@ pub(crate) fn values(view: &View<'_>, node: &NodeName, within: Duration) -> Valu
     let suffices = !short && (given || limit.is_some());
     let unless = |needless: bool, value: String| if needless { String::new() } else { value };
     let named = advice.kill.map(|_| (place::SEE_USERS, String::new()));
+    let killed = advice.kill.map_or("", |_| ". That much was in use at the last kill. Without more, the kills go on");
     let figures = [
-        (place::MEMORY_FIGURES, format!(", {}", advice.figures())),
+        (place::MEMORY_FIGURES, format!(", {}{killed}", advice.figures())),
         (place::MIB, unless(suffices, (advice.needs_bytes / MIB).to_string())),
         (place::REQUEST, unless(limit.is_some(), quantity(advice.request_bytes()))),
         (place::LIMIT, limit.map(raised_limit).map(quantity).unwrap_or_default()),

@@ -57,7 +57,7 @@ pub(crate) const REQUEST: Named = Named { written: "{request}", unknown: "SIZE" 
 pub(crate) const LIMIT: Named = Named { written: "{limit}", unknown: "SIZE" };
 /// The host of the node's virtual machine.
 pub(crate) const OWN_HOST: Named = Named { written: "{own-host}", unknown: "the Proxmox host" };
-/// The limit for `{neighbour}`: half of the CPUs that it uses.
+/// The limit for `{neighbour}`: half of the CPUs that it uses; empty: the host has no such guest.
 pub(crate) const CORES: Named = Named { written: "{cores}", unknown: "CORES" };
 /// A virtual machine on that host that is no node: `{neighbour}`, if there is one.
 pub(crate) const GUEST: Named = Named { written: "{guest}", unknown: "VMID" };
@@ -97,7 +97,7 @@ const NAMED: &[Named] = &[
     DEFIB_HOST,
 ];
 /// A step with one of these is left out while its text is empty.
-const DECISIVE: &[Named] = &[SEE_USERS, MIB, REQUEST, LIMIT];
+const DECISIVE: &[Named] = &[SEE_USERS, CORES, MIB, REQUEST, LIMIT];
 
 impl Named {
     fn name(self) -> &'static str {

@@ -23,6 +23,7 @@ pub(crate) fn values(view: &View<'_>, node: &NodeName) -> Values {
     let of = |node: &NodeName| view.get::<HypervisorHost>(node).ok();
     let (host, neighbour) = (of(node), neighbour(view, node));
     let guest = neighbour.or_else(|| host?.guests.iter().find(|guest| guest.can_be_limited));
+    let cores = neighbour.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)));
     let crowded = crowded(view);
     let without_node = |host: &HypervisorHost| {
         let carries = |other: &String| view.nodes().iter().any(|node| names.get(node) == Some(other));
@@ -38,7 +39,7 @@ pub(crate) fn values(view: &View<'_>, node: &NodeName) -> Values {
     let with_defib = view.nodes().iter().filter_map(of).find(|host| host.defib.is_some());
     let all = [
         (place::OWN_HOST, names.get(node).and_then(plain)),
-        (place::CORES, neighbour.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)))),
+        (place::CORES, cores.or(host.map(|_| String::new()))),
         (place::GUEST, guest.map(|guest| guest.id.to_string())),
         (place::HOST, host.and_then(|host| without_node(host).or_else(|| plain(host.others.first()?)))),
         (place::PAUSE_SCRUB, host.and_then(pause)),

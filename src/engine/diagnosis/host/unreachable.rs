@@ -13,7 +13,7 @@ pub(crate) static RULE: Rule = Rule {
     name: "host-unreachable",
     meaning: "the hypervisor under the node does not answer. It is off or cut off, and its virtual machines probably are, too",
     title: "the hypervisor host of {node} does not answer",
-    next: &["Check the host's power and network, at its console or its remote management (BMC)."],
+    next: &["Check the power and network of {own-host}, at its console or its remote management (BMC)."],
     without_talos: &[],
     part: Part::Host,
     ill: Ill::Away,

@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "{node} accepts connections, but no program on it answers",
     next: &[
         "If {own-host} is busy, limit the busiest other VM there, and wait a minute: `qm set {neighbour} --cpulimit {cores}`.",
-        "If it stays frozen, restart {node} with its reset button, in the hypervisor or on the machine. Do not use `talosctl reset`: it erases the node.",
+        "If it stays frozen, press the reset button of {node}, or on {own-host}: `qm reset {vm}`. Do not use `talosctl reset`: it erases the node.",
         "If it freezes again, check its storage.",
     ],
     without_talos: &[
