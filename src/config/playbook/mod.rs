@@ -55,6 +55,13 @@ pub fn shipped(name: &str) -> Option<&'static str> {
     SHIPPED.iter().find(|(shipped, _)| *shipped == name).map(|(_, text)| *text)
 }
 
+/// What a shipped playbook does, in a sentence: the first paragraph of its file.
+#[must_use]
+pub fn purpose(name: &str) -> Option<String> {
+    let lines: Vec<&str> = shipped(name)?.lines().map_while(|line| line.strip_prefix("# ")).collect();
+    Some(lines.join(" "))
+}
+
 /// The greatest number of files in a folder.
 const FILES_MAX: usize = 64;
 /// Of the other entries of a folder, so many are looked at, and so many are named.

@@ -137,7 +137,7 @@ pub(super) fn apis_left(status: &Status) -> Option<usize> {
 }
 
 /// The nodes whose API server is lost.
-fn apis_lost(status: &Status) -> BTreeSet<&NodeName> {
+pub(super) fn apis_lost(status: &Status) -> BTreeSet<&NodeName> {
     let lost = present(status).filter(|finding| finding.class == Class::Degraded(Loss::Api));
     lost.filter_map(|finding| finding.key.subject.node()).collect()
 }

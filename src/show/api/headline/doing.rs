@@ -59,12 +59,12 @@ fn planned(mode: Mode, status: &Status) -> String {
             (Mode::Observe, Some(unread)) => {
                 format!("nothing: {unread}. Until that is repaired, defib only observes. Repair this outage yourself.")
             }
-            (Mode::Observe, None) => "nothing, in mode observe. Do not wait for it: repair this yourself.".to_owned(),
+            (Mode::Observe, None) => "nothing, now or later, in mode observe. Repair this yourself.".to_owned(),
             (Mode::Ask | Mode::Act, _) => nearest(&plans),
         };
     };
     // For a proven playbook, the command is the first step for people.
-    let once = if waits_for_recover(mode, status) { "" } else { " `defib recover` runs it once." };
+    let once = if waits_for_recover(mode, status).is_some() { "" } else { " `defib recover` runs it once." };
     match status.mode(mode) {
         Mode::Observe => match &status.unread {
             Some(unread) => {
@@ -81,16 +81,16 @@ fn planned(mode: Mode, status: &Status) -> String {
     }
 }
 
-/// Whether a proven playbook would repair a loss now, and only `defib recover` starts it. Nobody is sent past a pause.
-pub(super) fn waits_for_recover(mode: Mode, status: &Status) -> bool {
+/// The proven playbook that would repair a loss now, if only `defib recover` starts it. Nobody is sent past a pause.
+pub(super) fn waits_for_recover(mode: Mode, status: &Status) -> Option<String> {
     let busy = status.run.is_some() || status.proposal.is_some();
     if busy || status.harm.is_some() || !status.pauses.is_empty() || status.unread.is_some() || !status.hurts() {
-        return false;
+        return None;
     }
     let plans = blocked::plans(status, status.now.mono);
     let mut ready = plans.iter().filter(|one| one.would && !harmless(one));
     let by_itself = mode == Mode::Act && ready.clone().any(|one| one.holds.is_empty());
-    !by_itself && ready.next().is_some_and(|one| !one.unproven)
+    ready.next().filter(|one| !by_itself && !one.unproven).map(|one| one.playbook.clone())
 }
 
 /// The same for a single look, which does nothing: what `recover` would run, or the nearest playbook and what blocks

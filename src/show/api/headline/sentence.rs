@@ -57,7 +57,12 @@ fn next_loss(status: &Status) -> String {
             [only] => format!(" Only the API server of {only} works: do not restart {only}."),
             _ => " Only one API server works. If it fails, nobody can use the API.".to_owned(),
         },
-        Some(left) if left > 1 => format!(" {left} of {of} API servers work. Do not restart another one."),
+        Some(left) if left > 1 => {
+            let lost = level::apis_lost(status);
+            let work: Vec<&str> =
+                status.figures.keys().filter(|node| !lost.contains(node)).map(String::as_str).collect();
+            format!(" {left} of {of} API servers work: do not restart {}.", work.join(" or "))
+        }
         _ => " The cluster can bear fewer failures now.".to_owned(),
     }
 }

@@ -51,9 +51,8 @@ pub(super) fn next(
     };
     // The root's own step may name the playbook.
     let has_it = first.as_ref().is_some_and(|step| step.contains("--playbook"));
-    let recover = waits_for_recover(about.mode, status) && !has_it;
-    let recover =
-        recover.then(|| format!("{RECOVER} In any mode, this shows the plan and asks first: `defib recover`."));
+    let recover = waits_for_recover(about.mode, status).filter(|_| !has_it);
+    let recover = recover.map(|playbook| repair(&playbook, "In any mode, it asks first: `defib recover`"));
     // Nobody should change anything before they know whether the cluster fails.
     let whence = if status.cut_off { "from another machine" } else { "for yourself" };
     let look = (state == Level::Unknown).then(|| format!("See {whence} whether the API works: {READYZ}."));
@@ -66,7 +65,13 @@ fn approve(status: &Status) -> Option<String> {
     let one = status.proposal.as_ref()?;
     let plans = blocked::plans(status, status.now.mono);
     let is_proven = plans.iter().any(|plan| plan.playbook == one.playbook && !plan.unproven);
-    is_proven.then(|| format!("{RECOVER} It waits for you: `defib approve {}`.", one.run))
+    is_proven.then(|| repair(&one.playbook, &format!("It waits for you: `defib approve {}`", one.run)))
+}
+
+/// What a proven playbook does, and how it is started. Only shipped playbooks are proven.
+fn repair(playbook: &str, how: &str) -> String {
+    let purpose = defib_config::playbook::purpose(playbook).map(|purpose| format!(" Its plan: {purpose}"));
+    format!("{RECOVER}{} {how}. Or do it by hand.", purpose.unwrap_or_default())
 }
 
 /// What a person can do about an open finding; empty for a risk that is not present now.

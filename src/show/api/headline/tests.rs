@@ -247,7 +247,10 @@ fn the_approval_of_a_proven_playbook_is_the_first_step() {
     let proposal = Some(Proposed { run: "R-3".to_owned(), playbook, node, until: UnixMs(0) });
     let mut status = Status { proposal, decisions, ..cluster(&["vip-lost"]) };
     let next = told(&status).next;
-    assert!(next[0].ends_with("`defib approve R-3`.") && next.len() > 1, "{next:?}");
+    assert!(
+        next[0].contains("`defib approve R-3`.") && next[0].contains("Its plan: Restart ") && next.len() > 1,
+        "{next:?}"
+    );
     status.decisions[0].proof = Proof::Unproven;
     assert_eq!(told(&status).next, next[1..]);
 }
@@ -268,6 +271,12 @@ fn the_repair_that_ended_an_outage_is_no_suspect_for_what_is_left_of_it() {
     let changes = [Changed { sort: Sort::Action, node: None, earliest: at, latest: at, text }].into();
     let left = told(&Status { changes, outage_ended: Some(UnixMs(60_000)), ..cluster(&["machine-unreachable cp3"]) });
     assert_eq!((left.since_ms, left.changed), (Some(60_000), None));
+}
+
+#[test]
+fn the_warning_not_to_restart_names_the_nodes_that_work() {
+    let status = cluster(&["apiserver-down cp2"]);
+    assert!(told(&status).sentence.contains("2 of 3 API servers work: do not restart cp1 or cp3. Not well: cp2."));
 }
 
 #[test]
