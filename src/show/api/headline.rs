@@ -7,7 +7,7 @@ mod doing;
 mod sentence;
 mod steps;
 
-use defib_engine::diagnosis::{self, Part, Rule};
+use defib_engine::diagnosis::{self, Ill, Part, Rule};
 use defib_engine::finding::{Class, FindingKey};
 use defib_engine::incident::Incident;
 use defib_engine::observation::ProbeKind;
@@ -112,7 +112,7 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
         changed: crate::changed::line(status, root, began),
         doing: about.typed(&doing(about, status)),
         next: next(about, (state, status), root, &also).iter().map(|step| about.typed(step)).collect(),
-        also: also.iter().map(|alike| title(alike)).collect(),
+        also: also.iter().map(|alike| title(alike)).chain(fault_of_workers(status)).collect(),
         owner: about.watched.owner.clone(),
         runbook: about.watched.runbook.clone(),
     }
@@ -143,6 +143,13 @@ fn ranked_risks(status: &Status) -> Vec<&Finding> {
         (!hits_pods, status.passing.contains(&one.key), !one.explained_by.is_empty(), place)
     });
     risks
+}
+
+/// A known fault of workers beside an incident. It explains why pods are affected, and its steps can wait.
+fn fault_of_workers(status: &Status) -> Option<String> {
+    let first = status.root().and(ranked_risks(status).into_iter().next())?;
+    let rule = diagnosis::rule(first.key.rule).filter(|rule| is_about_workers(rule) && rule.ill == Ill::Apart)?;
+    Some(rule.titled(&[]))
 }
 
 fn is_about_workers(rule: &Rule) -> bool {

@@ -189,7 +189,7 @@ fn seen(status: &Status, root: &FindingKey) -> String {
     // The figures belong to the root's node, which may not be the first in the list.
     let whose = root.subject.node().filter(|_| alike.first() != Some(&root)).map(|node| format!("{node}: "));
     let evidence = open.map(|one| one.evidence(status.now)).filter(|text| !text.is_empty());
-    let evidence = evidence.map(|text| format!(": {}{text}", whose.unwrap_or_default()));
+    let evidence = evidence.map(|text| format!(": {}{}{text}", kills(status, root), whose.unwrap_or_default()));
     let title = match status.route.ready.len() {
         // The rule's title is the first sentence of the screen. What still works narrows the cause down.
         ready @ 1.. if impact(root.rule) == Some(Impact::VipUnreachable) => {
@@ -198,4 +198,15 @@ fn seen(status: &Status, root: &FindingKey) -> String {
         _ => title(&alike),
     };
     title + gone + &evidence.unwrap_or_default() + &shared.unwrap_or_default()
+}
+
+/// What a shortage of memory has done, to stand before its figures. A kill frees memory, so those look harmless.
+fn kills(status: &Status, root: &FindingKey) -> String {
+    let is = |key: &FindingKey, part| diagnosis::rule(key.rule).is_some_and(|rule| rule.part == part);
+    let killed = status.findings.iter().map(|one| &one.key).filter(|key| is(key, Part::ApiMemory));
+    let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
+    match is(root, Part::Memory) && root.subject.node().is_some_and(|own| nodes.contains(&own.as_str())) {
+        true => format!("the kernel has killed the API server of {}; ", nodes.join(", ")),
+        false => String::new(),
+    }
 }

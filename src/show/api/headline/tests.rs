@@ -280,6 +280,17 @@ fn the_warning_not_to_restart_names_the_nodes_that_work() {
 }
 
 #[test]
+fn a_shortage_of_memory_names_its_kills_and_the_workers_that_share_it() {
+    let kills = ["apiserver-oom-killed cp1", "apiserver-oom-killed cp2"];
+    let Headline { cause, also, .. } =
+        told(&cluster(&["machine-memory-short cp2", kills[0], kills[1], "workers-memory-short"]));
+    assert_eq!(cause.unwrap(), "cp2 is short of memory: the kernel has killed the API server of cp1, cp2; evidence");
+    assert_eq!(also, ["workers have too little memory"]);
+    let Headline { cause, also, .. } = told(&cluster(&["machine-memory-short cp2", kills[0], "nodes-lost"]));
+    assert_eq!((cause.unwrap().as_str(), also.len()), ("cp2 is short of memory: evidence", 0));
+}
+
+#[test]
 fn nobody_is_sent_to_repair_a_cluster_that_defib_cannot_see() {
     let doing = told(&Status { cut_off: true, ..cluster(&["vip-lost"]) }).doing;
     assert!(doing.contains("cut off") && doing.contains("do not restart a node"), "{doing}");
