@@ -8,6 +8,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -146,9 +147,14 @@ impl Stage {
     }
 }
 
-/// A port on which nobody listens.
+/// A port on which nobody listens. It lies below those that the kernel hands out, so no other test gets it meanwhile.
 fn free_port() -> u16 {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    static TAKEN: AtomicU32 = AtomicU32::new(0);
+    const PORTS: u32 = 10_000;
+    // Two runs of these tests begin at different ports.
+    let first = std::process::id() % 20 * 500;
+    let next = |_| u16::try_from(20_000 + (first + TAKEN.fetch_add(1, Ordering::Relaxed)) % PORTS).unwrap();
+    (0..PORTS).map(next).find(|port| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap()
 }
 
 /// The port of a server that takes connections: without a credential nothing more is known of it.

@@ -20,7 +20,7 @@ fn edit(stage: &Stage, from: &str, to: &str) {
 /// A cluster whose only API server has a closed port, where a kubelet was restarted a moment ago.
 fn stage() -> Stage {
     let stage = Stage::new();
-    let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let closed = crate::free_port();
     let text = read(&stage.path("defib.yaml"));
     let port = text.split_once("apiserver: ").unwrap().1.split_once(',').unwrap().0;
     edit(&stage, &format!("apiserver: {port}"), &format!("apiserver: {closed}"));
