@@ -1,12 +1,12 @@
-# Reset a VM that is completely frozen: no process on it answers, Talos and the
-# kubelet included.
+# Reset a VM that is completely frozen.
 #
 # Helps when: for three minutes the VM's kernel accepted connections but no
-# process answered. Its etcd member serves nobody, and the others hear nothing
-# from it. The hypervisor reports that QEMU answers and that the VM's processors
-# are idle, or fully busy, on a host that has processor time left. In incident A
-# such a node stayed frozen for hours. A watchdog would have reset it; this
-# playbook is for machines without one. It works with a Proxmox VE host.
+# process answered, Talos and the kubelet included. Its etcd member serves
+# nobody, and the others hear nothing from it. The hypervisor reports that QEMU
+# answers and that the VM's processors are idle, or fully busy, on a host that
+# has processor time left. In incident A such a node stayed frozen for hours. A
+# watchdog would have reset it; this playbook is for machines without one. It
+# works with a Proxmox VE host.
 #
 # Safe because: a majority of all etcd voters serves without it. Two independent
 # sources must report the VM as unhealthy, and no other member may follow it as
