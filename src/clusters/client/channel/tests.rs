@@ -176,7 +176,12 @@ async fn a_held_connection_that_was_closed_is_dialled_anew() {
     let config = Files::new(&bench.authority.credential(bench.folder.path())).client_config().unwrap();
     let held = Held::new(server.address);
     held.connect(Arc::clone(&config), Instant::now() + DEADLINE).await.unwrap();
+    let (address, until) = (server.address, Instant::now() + Duration::from_secs(10));
     drop(server);
+    // Its port closes a little later, and resets whoever has connected meanwhile.
+    while !TcpStream::connect(address).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
+        assert!(Instant::now() < until);
+    }
     let asked = held.ask(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |channel| async { maintenance(channel).await });
     assert_eq!(asked.await, Err(Failure::Refused.into()));
 }
