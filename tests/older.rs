@@ -4,16 +4,19 @@
 //! `tests/older/COMMIT/` holds what the program at that commit really wrote. `360212b`: on the lab, while an API server
 //! hung and was restarted, its journal, its flight recording, the `defib.yaml` that it ran with, and playbooks of a
 //! person's own. `bdcaaef6`: the same, and its public surface, which `tests/cli/surface.rs` reads. `6ca263c`: in a
-//! rehearsal in which a person stops a virtual machine, the seconds around that. None of it is ever changed. Each
-//! released version gets a folder.
+//! rehearsal in which a person stops a virtual machine, the seconds around that. `d08f6dbb`: as `bdcaaef6`, with a
+//! hypervisor, evidence and received logs (two lines that a script sent); its example configuration and shipped
+//! playbooks; and the start of a rehearsal's recording, which has workers and OOM kills. None of it is ever changed.
+//! Each released version gets a folder.
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use defib::journal::recording::{Line, Recording};
-use defib::journal::{Journal, Reader, restore};
+use defib::journal::{Body, Journal, Reader, restore};
 use defib::{compose, daemon::replay, playbook, report::line};
 use defib_engine::event::Event;
 use defib_engine::ledger::Effect;
@@ -31,7 +34,7 @@ struct Left {
     last_incident: u64,
 }
 
-const RELEASED: [Left; 2] = [
+const RELEASED: [Left; 3] = [
     Left {
         commit: "360212b",
         now: UnixMs(1_797_543_700_000),
@@ -45,6 +48,13 @@ const RELEASED: [Left; 2] = [
         helped: ("cp2", Effect::Ended),
         last_run: 1,
         last_incident: 3,
+    },
+    Left {
+        commit: "d08f6dbb",
+        now: UnixMs(1_798_304_750_000),
+        helped: ("cp2", Effect::Ended),
+        last_run: 1,
+        last_incident: 2,
     },
 ];
 
@@ -61,6 +71,8 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         std::fs::copy(older(left.commit).join("journal/journal.sqlite"), folder.join("journal.sqlite")).unwrap();
         let told = |reader: &Reader| {
             let rows = reader.recent(1_000, &defib::journal::Wanted::default()).unwrap().rows;
+            // States are shown on screens, and have no line.
+            let rows: Vec<_> = rows.iter().filter(|row| !matches!(row.body, Body::State(_))).collect();
             (rows.len(), rows.iter().filter(|row| line::of(&row.body).is_some()).count())
         };
         let (rows, lines) = told(&Reader::open(&folder).unwrap());
@@ -151,4 +163,43 @@ fn a_configuration_with_playbooks_of_ones_own_is_read_and_what_is_no_longer_arme
     let (armed, told, renamed) = configured("bdcaaef6");
     assert_eq!(armed, ["start-kubelet", "restart-kubelet", "restart-apiserver"]);
     assert!(told.is_empty() && renamed.is_empty(), "{told:?} {renamed:?}");
+
+    let (armed, told, renamed) = configured("d08f6dbb");
+    assert_eq!(armed, ["restart-kubelet", "restart-apiserver"]);
+    assert!(told.is_empty() && renamed.is_empty(), "{told:?} {renamed:?}");
+}
+
+#[test]
+fn the_example_configuration_and_the_shipped_playbooks_still_load() {
+    let config = defib::config::read(&older("d08f6dbb").join("defib.example.yaml")).unwrap();
+    assert!(!config.clusters.is_empty());
+    let playbooks = playbook::load(&[], Some(&older("d08f6dbb").join("shipped-playbooks"))).unwrap();
+    assert_eq!(playbooks.len(), 19);
+}
+
+#[test]
+fn a_recording_with_workers_and_oom_kills_replays_the_same() {
+    let recording = Recording::read(&older("d08f6dbb").join("rehearsal-incident-b.recording")).unwrap();
+    let texts: Vec<_> = recording.header.playbooks.iter().map(|(name, text)| (&**name, &**text)).collect();
+    let settings = replay::settings(&recording.header, playbook::load_recorded(&texts, None).unwrap());
+    let played = replay::play(&recording, &settings, &settings);
+    assert!(played.turns > 1_000 && played.differs.is_none(), "{played:?}");
+}
+
+#[test]
+fn evidence_and_received_logs_are_shown() {
+    let room = tempfile::tempdir().unwrap();
+    let mut copy = Command::new("cp");
+    assert!(copy.arg("-R").arg(older("d08f6dbb").join(".")).arg(room.path()).status().unwrap().success());
+    let defib = |arguments: &[&str]| {
+        let output = Command::new(env!("CARGO_BIN_EXE_defib")).args(arguments).current_dir(&room).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let logs = defib(&["--config", "defib.yaml", "logs", "cp2"]);
+    assert!(logs.contains("kubelet info: a line of the kubelet before the fault"), "{logs}");
+    let evidence = defib(&["--config", "defib.yaml", "evidence", "I-1", "--full"]);
+    assert!(
+        evidence.contains("lab_R-1_1.txt") && evidence.contains("a line of the kernel during the fault"),
+        "{evidence}"
+    );
 }

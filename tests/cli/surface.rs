@@ -290,7 +290,7 @@ fn what_was_released_is_still_there() {
         let facts: String = (&program.lasting() | &plays).iter().map(|fact| format!("{fact}\n")).collect();
         return std::fs::write(to, facts).unwrap();
     }
-    let released = lines(&read(&older("bdcaaef6/surface.txt")));
+    let released = &lines(&read(&older("bdcaaef6/surface.txt"))) | &lines(&read(&older("d08f6dbb/surface.txt")));
     let corrected = read(&older("corrected.txt"));
     let corrected: Facts = corrected.lines().filter_map(|line| Some(line.split_once("  # ")?.0.to_owned())).collect();
     assert!(released.len() > 1_000, "only {} facts are known of what was released", released.len());
