@@ -133,7 +133,8 @@ pub fn parse(walk: &Walk<'_>) -> Option<Node> {
 /// The first tab in an indentation, up to the line where the parser failed: the parser fails only after the tab.
 fn tab(source: &str, line_last: usize) -> Option<Place> {
     source.lines().take(line_last).enumerate().find_map(|(number, line)| {
-        let text = line.trim_start();
+        // Only spaces and tabs indent. Each has one byte, so the byte offset is the column.
+        let text = line.trim_start_matches([' ', '\t']);
         let column = line[..line.len() - text.len()].find('\t')?;
         let says_something = !text.is_empty() && !text.starts_with('#');
         says_something.then_some(Place { line: number + 1, column: column + 1 })
@@ -232,6 +233,15 @@ mod tests {
         assert_eq!(first_problem(&format!("{head}\tvip: x\n    arm: []\n")), format!("tab.yaml:6:1: {said}"));
         assert_eq!(first_problem(&format!("{head}  \tvip: x\n    arm: []\n")), format!("tab.yaml:6:3: {said}"));
         assert_eq!(first_problem("clusters:\n\t- name: a\n"), format!("tab.yaml:2:1: {said}"));
+    }
+
+    #[test]
+    fn a_tab_behind_unicode_white_space_is_not_blamed() {
+        for space in ['\u{2028}', '\u{a0}', '\u{3000}'] {
+            let source = format!("contexts:\n{}\t\t[192.0.2.1]\n    ca: x\n", space.to_string().repeat(40));
+            let said = first_problem(&source);
+            assert!(said.starts_with("tab.yaml:2:1: this is no YAML; column 1 has "), "{said}");
+        }
     }
 
     #[test]
