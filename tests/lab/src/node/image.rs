@@ -46,11 +46,13 @@ impl Image {
         Ok(Image::new(architecture, "/pause", layer))
     }
 
-    /// One with this program at this path, and little else. Talos gives its kubelet the machine's `/run` at `/var/run`.
-    pub(crate) fn of(path: &str, program: &[u8]) -> Result<Image, ImageError> {
+    /// One with this program at this path, and its loader and libraries at theirs. Talos gives its kubelet the
+    /// machine's `/run` at `/var/run`.
+    pub(crate) fn of(path: &str, program: &[u8], libraries: &[(String, Vec<u8>)]) -> Result<Image, ImageError> {
         let (_, architecture, _) = waiting()?;
         let users = [("etc/passwd", "root:x:0:0:::\n"), ("etc/group", "root:x:0:\n")];
         let tar = Tar::default().file(path, 0o755, program).folder("tmp", 0o1777).link("var/run", "/run");
+        let tar = libraries.iter().fold(tar, |tar, (path, content)| tar.file(path, 0o755, content));
         let layer = users.into_iter().fold(tar, |tar, (path, text)| tar.file(path, 0o644, text.as_bytes())).end();
         Ok(Image::new(architecture, &format!("/{path}"), layer))
     }

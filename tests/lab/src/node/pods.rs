@@ -1,13 +1,14 @@
 //! The static pods of a node: API server and controller manager, as Talos up to 1.13 writes them: no probes, and nobody
 //! anonymous.
 //!
-//! Their programs and certificates are mounted from the machine; see [`super::image`].
+//! Their programs, shared libraries and certificates are mounted from the machine; see [`super::image`].
 
 use std::path::PathBuf;
 
 use super::{FilesError, kubeconfig, put};
 use crate::lab::UpOptions;
 use crate::layout::{API_PORT, ETCD_PORT, Layout, Node};
+use crate::system::libraries::runtime_files;
 use crate::workers::GRACE_S;
 
 pub(super) fn write(layout: &Layout, node: Node, options: &UpOptions) -> Result<(), FilesError> {
@@ -21,7 +22,11 @@ pub(super) fn write(layout: &Layout, node: Node, options: &UpOptions) -> Result<
         arguments.extend([format!("--node-monitor-grace-period={GRACE_S}s"), "--node-monitor-period=1s".to_owned()]);
     }
     let manager = Pod { name: "kube-controller-manager", arguments, files };
-    for pod in [apiserver, manager] {
+    for mut pod in [apiserver, manager] {
+        let program = layout.program(pod.name);
+        let libraries = runtime_files(&program);
+        pod.files
+            .extend(libraries.map_err(|error| FilesError { path: program, source: std::io::Error::other(error) })?);
         put(&layout.node(node).join("manifests").join(format!("{}.yaml", pod.name)), &pod.manifest(layout))?;
     }
     Ok(())

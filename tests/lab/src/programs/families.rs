@@ -1,5 +1,7 @@
 //! Which programs the lab builds, from which modules: pinned by version, and by the hashes in each `go.sum`.
 
+use super::conda::CondaPackage;
+
 /// Programs that are built together.
 pub(super) struct Family {
     pub(super) name: &'static str,
@@ -19,6 +21,8 @@ pub(super) struct Family {
     pub(super) programs: &'static [Wanted],
     /// What may be taken from where somebody has it; none where only the pinned build will do.
     pub(super) elsewhere: Option<Elsewhere>,
+    /// The package of conda-forge that has all of these programs, if there is one.
+    pub(super) conda: Option<CondaPackage>,
 }
 
 /// Which versions the lab is written for, and the same in words.
@@ -43,6 +47,9 @@ impl Wanted {
 const KUBERNETES_FLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.34.4 \
     -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34";
 
+/// It depends on the packages with the kubelet, kubeadm and kubectl, in the same version.
+const CONDA_KUBERNETES: CondaPackage = CondaPackage { name: "kubernetes-server", version: "1.34.3" };
+
 /// What every lab needs.
 pub(super) const LAB: [Family; 3] = [
     Family {
@@ -57,6 +64,7 @@ pub(super) const LAB: [Family; 3] = [
         files: &[],
         programs: &[Wanted::program("etcd", "go.etcd.io/etcd/server/v3")],
         elsewhere: Some(Elsewhere { accepts: |major, _| major == 3, accepted: "3.x" }),
+        conda: None,
     },
     Family {
         name: "Talos's machinery",
@@ -76,6 +84,7 @@ pub(super) const LAB: [Family; 3] = [
         files: &[],
         programs: &[Wanted::program("lab-talos", ".")],
         elsewhere: None,
+        conda: None,
     },
     Family {
         name: "Kubernetes",
@@ -96,6 +105,7 @@ pub(super) const LAB: [Family; 3] = [
             accepts: |major, minor| major == 1 && (31..=35).contains(&minor),
             accepted: "1.31 to 1.35",
         }),
+        conda: Some(CONDA_KUBERNETES),
     },
 ];
 
@@ -112,28 +122,60 @@ pub(super) const JUDGES: [Family; 1] = [Family {
     files: &[],
     programs: &[Wanted::program("talosctl", "github.com/siderolabs/talos/cmd/talosctl")],
     elsewhere: None,
+    conda: None,
 }];
 
 /// The other programs whose commands defib prints.
-pub(super) const CLIENTS: [Family; 1] = [Family {
-    name: "the clients for Kubernetes",
-    version: "1.34.4",
-    usual: "four minutes",
-    module: include_str!("../../programs/clients/go.mod"),
-    sums: include_str!("../../programs/clients/go.sum"),
-    sources: &[],
-    flags: KUBERNETES_FLAGS,
-    tags: "",
-    files: &[],
-    programs: &[
-        Wanted::program("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
-        Wanted::program("kubeadm", "k8s.io/kubernetes/cmd/kubeadm"),
-        Wanted::program("crictl", "sigs.k8s.io/cri-tools/cmd/crictl"),
-        Wanted::program("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
-        Wanted::program("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
-    ],
-    elsewhere: None,
-}];
+pub(super) const CLIENTS: [Family; 3] = [
+    Family {
+        name: "the clients for Kubernetes",
+        version: "1.34.4",
+        usual: "two minutes",
+        module: include_str!("../../programs/clients/go.mod"),
+        sums: include_str!("../../programs/clients/go.sum"),
+        sources: &[],
+        flags: KUBERNETES_FLAGS,
+        tags: "",
+        files: &[],
+        programs: &[
+            Wanted::program("kubectl", "k8s.io/kubernetes/cmd/kubectl"),
+            Wanted::program("kubeadm", "k8s.io/kubernetes/cmd/kubeadm"),
+        ],
+        elsewhere: None,
+        conda: Some(CONDA_KUBERNETES),
+    },
+    Family {
+        name: "cri-tools",
+        version: "1.34.0",
+        usual: "two minutes",
+        module: include_str!("../../programs/clients/go.mod"),
+        sums: include_str!("../../programs/clients/go.sum"),
+        sources: &[],
+        flags: "-s -w",
+        tags: "",
+        files: &[],
+        programs: &[Wanted::program("crictl", "sigs.k8s.io/cri-tools/cmd/crictl")],
+        elsewhere: None,
+        conda: None,
+    },
+    Family {
+        name: "the clients for etcd",
+        version: "3.6.16",
+        usual: "half a minute",
+        module: include_str!("../../programs/clients/go.mod"),
+        sums: include_str!("../../programs/clients/go.sum"),
+        sources: &[],
+        flags: "-s -w",
+        tags: "",
+        files: &[],
+        programs: &[
+            Wanted::program("etcdctl", "go.etcd.io/etcd/etcdctl/v3"),
+            Wanted::program("etcdutl", "go.etcd.io/etcd/etcdutl/v3"),
+        ],
+        elsewhere: None,
+        conda: None,
+    },
+];
 
 /// What a real node of Talos is made of, beside the programs of every lab.
 pub(super) const TALOS: [Family; 2] = [
@@ -160,6 +202,7 @@ pub(super) const TALOS: [Family; 2] = [
             runs: false,
         }],
         elsewhere: None,
+        conda: None,
     },
     Family {
         name: "containerd",
@@ -180,6 +223,7 @@ pub(super) const TALOS: [Family; 2] = [
             Wanted::program("lab-runc", "."),
         ],
         elsewhere: None,
+        conda: None,
     },
 ];
 
@@ -196,6 +240,7 @@ pub(super) const OF_PROXMOX: [Family; 1] = [Family {
     files: &[],
     programs: &[Wanted::program("lab-proxmox", ".")],
     elsewhere: None,
+    conda: None,
 }];
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
-//! The programs of the lab: found where somebody has them, else built from the Go modules that publish them.
+//! Provides the programs of the lab: from the user's folders, from conda-forge, or built from their Go modules.
 //!
-//! Those of the control plane are looked for in `KUBEBUILDER_ASSETS`, then on the PATH, then in a cache folder of the
-//! user's, named by what goes into a build, so that a build is made once and never mixed up with another. A program of
-//! a version for which the lab is not written, or one that is not static (it would not start in an image that holds
-//! nothing else), is refused, which is said, and the cache used. What comes from Talos is always the pinned build: it
-//! judges. The cache appears whole or not at all. Left out: deleting old builds.
+//! etcd and Kubernetes are looked for in `KUBEBUILDER_ASSETS`, then on the PATH. An unsupported version is refused,
+//! with a message. Next, Kubernetes and its clients come from conda-forge, if `micromamba` is on the PATH.
+//! Everything else is built with Go into the user's cache, in a folder that is named by a hash of the build's inputs.
+//! That folder appears only when it is complete. Left out: deleting old builds.
 
 mod axe;
+mod conda;
 mod families;
 mod pypi;
 
@@ -20,7 +20,7 @@ use ring::digest::{SHA256, digest};
 pub use self::axe::provide_axe;
 use self::families::{CLIENTS, Elsewhere, Family, JUDGES, LAB, OF_PROXMOX, TALOS, Wanted};
 use crate::node::image::hex;
-use crate::system::process::{is_program, on_path};
+use crate::system::process::{ProcessError, is_program, on_path, run};
 
 /// How often a build says that it still goes on.
 const STILL_BUILDING: Duration = Duration::from_secs(10);
@@ -60,6 +60,9 @@ pub enum ProgramsError {
         /// Go's own words.
         log: PathBuf,
     },
+    /// micromamba did not install a package.
+    #[error("cannot install from conda-forge: {0}")]
+    Conda(ProcessError),
     /// The script that judges pages could not be fetched.
     #[error("cannot fetch axe-core from the npm registry: {0}")]
     Axe(String),
@@ -77,7 +80,7 @@ pub struct Program {
     pub version: String,
     /// Its file.
     pub path: PathBuf,
-    /// Where it was found: `KUBEBUILDER_ASSETS`, `PATH`, `cache`, or `built`.
+    /// Where it was found: `KUBEBUILDER_ASSETS`, `PATH`, `conda-forge`, `cache`, or `built`.
     pub from: String,
 }
 
@@ -91,7 +94,7 @@ pub fn provide_judges(say: &dyn Fn(&str)) -> Result<Vec<Program>, ProgramsError>
     provide_of(&JUDGES, say)
 }
 
-/// `kubectl`, `kubeadm`, `crictl`, `etcdctl` and `etcdutl`, all in one folder.
+/// `kubectl`, `kubeadm`, `crictl`, `etcdctl` and `etcdutl`.
 pub fn provide_clients(say: &dyn Fn(&str)) -> Result<Vec<Program>, ProgramsError> {
     provide_of(&CLIENTS, say)
 }
@@ -113,20 +116,20 @@ pub fn provide_proxmox_judges(say: &dyn Fn(&str)) -> Result<Vec<Program>, Progra
 fn provide_of(families: &[Family], say: &dyn Fn(&str)) -> Result<Vec<Program>, ProgramsError> {
     let mut all = Vec::new();
     for family in families {
-        let mut built = None;
+        let mut installed = None;
         for wanted in family.programs {
             let program = match family.at_hand(wanted, say) {
                 Some(program) => program,
                 None => {
-                    if built.is_none() {
-                        built = Some(family.cached(say)?);
-                    }
-                    let (folder, from) = built.as_ref().map_or((Path::new(""), ""), |(folder, from)| (folder, from));
+                    let installation = match &installed {
+                        Some(installation) => installation,
+                        None => installed.insert(family.install(say)?),
+                    };
                     Program {
                         name: wanted.name.to_owned(),
-                        version: family.version.to_owned(),
-                        path: folder.join(wanted.name),
-                        from: (*from).to_owned(),
+                        version: installation.version.to_owned(),
+                        path: installation.folder.join(wanted.name),
+                        from: installation.from.to_owned(),
                     }
                 }
             };
@@ -137,7 +140,28 @@ fn provide_of(families: &[Family], say: &dyn Fn(&str)) -> Result<Vec<Program>, P
     Ok(all)
 }
 
+/// The programs of one family in the cache.
+struct Installation {
+    folder: PathBuf,
+    version: &'static str,
+    /// See [`Program::from`].
+    from: &'static str,
+}
+
 impl Family {
+    /// Installs the programs from conda-forge if possible. Otherwise builds them with Go.
+    fn install(&self, say: &dyn Fn(&str)) -> Result<Installation, ProgramsError> {
+        if let Some(package) = &self.conda {
+            match package.provide(say) {
+                Ok(Some(folder)) => return Ok(Installation { folder, version: package.version, from: "conda-forge" }),
+                Ok(None) => {}
+                Err(error) => say(&format!("{error}; using Go instead")),
+            }
+        }
+        let (folder, from) = self.cached(say)?;
+        Ok(Installation { folder, version: self.version, from })
+    }
+
     fn at_hand(&self, wanted: &Wanted, say: &dyn Fn(&str)) -> Option<Program> {
         let elsewhere = self.elsewhere.as_ref()?;
         let assets = std::env::var_os("KUBEBUILDER_ASSETS").map(|folder| PathBuf::from(folder).join(wanted.name));
@@ -165,10 +189,6 @@ impl Family {
         if !(elsewhere.accepts)(major, minor) {
             return Err(format!("it is {} {version}, and the lab is written for {}", self.name, elsewhere.accepted));
         }
-        let head = read_head(path).map_err(|e| format!("it cannot be read: {e}"))?;
-        if names_a_loader(&head) {
-            return Err("it is linked dynamically, and would not start in an image that holds nothing else".to_owned());
-        }
         Ok(version)
     }
 
@@ -177,7 +197,8 @@ impl Family {
         let files = [("go.mod", self.module), ("go.sum", self.sums)].into_iter().chain(self.sources.iter().copied());
         let mut input = Vec::new();
         let tags = (!self.tags.is_empty()).then_some(self.tags);
-        for part in files.clone().map(|(_, text)| text).chain([self.flags]).chain(tags) {
+        let packages = self.programs.iter().map(|wanted| wanted.package);
+        for part in files.clone().map(|(_, text)| text).chain([self.flags]).chain(tags).chain(packages) {
             input.extend(part.as_bytes());
             input.push(0);
         }
@@ -239,7 +260,10 @@ impl Family {
         let mut child = Command::new(go)
             .current_dir(work)
             .env("CGO_ENABLED", "0")
-            .args(["build", "-trimpath", "-buildvcs=false", "-tags", self.tags, "-ldflags", self.flags, "-o"])
+            // The compiler is faster if it collects garbage less often, and writes no debug information.
+            .env("GOGC", "400")
+            .args(["build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"])
+            .args(["-tags", self.tags, "-ldflags", self.flags, "-o"])
             .arg(work.join("programs").join(wanted.name))
             .arg(wanted.package)
             .stdin(Stdio::null())
@@ -279,6 +303,14 @@ fn cache_folder() -> Result<PathBuf, ProgramsError> {
     cache.map(|cache| cache.join("defib-lab")).ok_or(ProgramsError::NoCache)
 }
 
+/// Returns the version that a program reports for `--version`, without a `v`.
+pub(crate) fn reported_version(program: &Path) -> Result<String, ProcessError> {
+    let name = program.to_string_lossy();
+    let output = run(&name, &["--version"])?;
+    let version = version_in(&output).map(|(version, _, _)| version);
+    version.ok_or_else(|| ProcessError::Failed { line: format!("{name} --version"), said: output })
+}
+
 /// The first `N.N.N` of a text, whole and as its first two numbers.
 fn version_in(text: &str) -> Option<(String, u32, u32)> {
     let words = text.split(|c: char| c.is_whitespace() || c == ',');
@@ -289,22 +321,6 @@ fn version_in(text: &str) -> Option<(String, u32, u32)> {
         numbers.next().filter(|patch| patch.starts_with(|c: char| c.is_ascii_digit()))?;
         Some((word.to_owned(), major, minor))
     })
-}
-
-fn read_head(path: &Path) -> std::io::Result<Vec<u8>> {
-    use std::io::Read;
-    let mut head = Vec::new();
-    std::fs::File::open(path)?.take(4096).read_to_end(&mut head)?;
-    Ok(head)
-}
-
-/// Whether a 64-bit ELF file has a segment of kind `PT_INTERP`: who loads it.
-fn names_a_loader(head: &[u8]) -> bool {
-    const INTERPRETER: u32 = 3;
-    let half = |at: usize| head.get(at..at + 2).map_or(0, |b| usize::from(u16::from_le_bytes([b[0], b[1]])));
-    let word = |at: usize| head.get(at..at + 4).map_or(0, |b| u32::from_le_bytes([b[0], b[1], b[2], b[3]]));
-    let (table, size, count) = (word(32) as usize, half(54), half(56));
-    (0..count).any(|number| word(table + number * size) == INTERPRETER)
 }
 
 #[cfg(test)]

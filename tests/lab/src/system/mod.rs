@@ -2,6 +2,7 @@
 //! these are the plain way, else by its calls. Left out: any knowledge of what runs there.
 
 pub(crate) mod cgroup;
+pub(crate) mod libraries;
 pub(crate) mod mount;
 pub(crate) mod namespace;
 pub(crate) mod network;

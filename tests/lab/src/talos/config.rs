@@ -3,17 +3,17 @@
 use super::TalosError;
 use crate::layout::{API_PORT, GATEWAY, Layout, Node, VIP};
 use crate::node::{FilesError, put};
+use crate::programs::reported_version;
 use crate::system::cgroup::Cgroups;
 use crate::system::process::run;
-
-/// The version of Kubernetes that the lab builds.
-const KUBERNETES: &str = "1.34.4";
 
 /// Makes the one configuration of all nodes: [`Layout::talos_config`].
 pub(super) fn make(layout: &Layout, cgroups: &Cgroups) -> Result<(), TalosError> {
     let folder = layout.run().join("talos");
     let patch = folder.join("patch.yaml");
-    put(&patch, &changes(cgroups))?;
+    let kubernetes = reported_version(&layout.program("kubelet"))?;
+    let etcd = reported_version(&layout.program("etcd"))?;
+    put(&patch, &changes(cgroups, &kubernetes, &etcd))?;
     let (secrets, patch) = (layout.pki().join("secrets.yaml"), format!("@{}", patch.display()));
     let made = layout.talos_config();
     let (endpoint, names) = (format!("https://{VIP}:{API_PORT}"), Node::ALL.map(|node| node.address().to_string()));
@@ -27,7 +27,7 @@ pub(super) fn make(layout: &Layout, cgroups: &Cgroups) -> Result<(), TalosError>
         "--talos-version",
         "v1.13",
         "--kubernetes-version",
-        KUBERNETES,
+        &kubernetes,
         "--with-docs=false",
         "--with-examples=false",
         "--additional-sans",
@@ -46,7 +46,7 @@ pub(super) fn make(layout: &Layout, cgroups: &Cgroups) -> Result<(), TalosError>
 
 /// What differs from a cluster as `talosctl gen config` makes it: the images are the lab's, nothing of it reaches
 /// another network, and Talos's own VIP is on.
-fn changes(cgroups: &Cgroups) -> String {
+fn changes(cgroups: &Cgroups, kubernetes: &str, etcd: &str) -> String {
     // On cgroup v1 Talos gives its kubelet the folder of the trees, and not what is mounted in it.
     let mount = |name: &String| {
         let path = format!("/sys/fs/cgroup/{name}");
@@ -57,14 +57,14 @@ fn changes(cgroups: &Cgroups) -> String {
     format!(
         "machine:
   kubelet:
-    image: lab.test/kubelet:v{KUBERNETES}
+    image: lab.test/kubelet:v{kubernetes}
     nodeIP: {{ validSubnets: [192.0.2.0/24] }}
 {mounts}  time: {{ disabled: true }}
   controlPlane: {{ scheduler: {{ disabled: true }} }}
 cluster:
-  etcd: {{ image: \"lab.test/etcd:v3.6.16\", advertisedSubnets: [192.0.2.0/24] }}
-  apiServer: {{ image: \"lab.test/kube-apiserver:v{KUBERNETES}\" }}
-  controllerManager: {{ image: \"lab.test/kube-controller-manager:v{KUBERNETES}\" }}
+  etcd: {{ image: \"lab.test/etcd:v{etcd}\", advertisedSubnets: [192.0.2.0/24] }}
+  apiServer: {{ image: \"lab.test/kube-apiserver:v{kubernetes}\" }}
+  controllerManager: {{ image: \"lab.test/kube-controller-manager:v{kubernetes}\" }}
   proxy: {{ disabled: true }}
   coreDNS: {{ disabled: true }}
   network: {{ cni: {{ name: none }} }}

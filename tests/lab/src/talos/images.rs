@@ -14,8 +14,10 @@ use super::{OF_BRIDGE, TalosError};
 use crate::lab::Lab;
 use crate::layout::{GATEWAY, Layout};
 use crate::node::image::{Image, ImageError};
+use crate::programs::reported_version;
+use crate::system::libraries::runtime_files;
 use crate::system::namespace;
-use crate::system::process::leave_running;
+use crate::system::process::{ProcessError, leave_running};
 
 /// Where they are served, on the bridge.
 pub(crate) const PORT: u16 = 5000;
@@ -24,15 +26,10 @@ const SERVES_WITHIN: Duration = Duration::from_secs(60);
 /// A request has a few lines.
 const LINES_MAX: usize = 64;
 
-/// The images, by name and version: the program in each, if it is one of the lab's.
-const IMAGES: [(&str, &str, Option<&str>); 6] = [
-    ("etcd", "v3.6.16", Some("etcd")),
-    ("kubelet", "v1.34.4", Some("kubelet")),
-    ("kube-apiserver", "v1.34.4", Some("kube-apiserver")),
-    ("kube-controller-manager", "v1.34.4", Some("kube-controller-manager")),
-    ("pause", "3.10", None),
-    ("pause", "3.10.1", None),
-];
+/// The programs that have an image. Its tag is the program's version.
+const PROGRAMS: [&str; 4] = ["etcd", "kubelet", "kube-apiserver", "kube-controller-manager"];
+/// The tags of the sandbox image that containerd may ask for.
+const PAUSE_TAGS: [&str; 2] = ["3.10", "3.10.1"];
 
 /// Why there are no images.
 #[derive(Debug, thiserror::Error)]
@@ -40,6 +37,9 @@ pub enum ImagesError {
     /// One could not be packed.
     #[error(transparent)]
     Pack(#[from] ImageError),
+    /// The version or the libraries of a program are unknown.
+    #[error(transparent)]
+    Inspect(#[from] ProcessError),
     /// A program could not be read.
     #[error("cannot read {}", path.display())]
     Program {
@@ -79,10 +79,16 @@ type Served = BTreeMap<String, (&'static str, Vec<u8>)>;
 pub fn serve() -> Result<(), ImagesError> {
     let layout = Layout::default();
     let mut served = Served::new();
-    for (name, version, program) in IMAGES {
-        let image = pack(&layout, program)?;
+    let mut images = Vec::new();
+    for name in PROGRAMS {
+        images.push((name, format!("v{}", reported_version(&layout.program(name))?), pack(&layout, name)?));
+    }
+    for tag in PAUSE_TAGS {
+        images.push(("pause", tag.to_owned(), Image::waiting()?));
+    }
+    for (name, tag, image) in images {
         let manifest = "application/vnd.oci.image.manifest.v1+json";
-        for place in [version.to_owned(), image.digest()] {
+        for place in [tag, image.digest()] {
             served.insert(format!("/v2/{name}/manifests/{place}"), (manifest, image.manifest.clone()));
         }
         for blob in [image.config, image.layer] {
@@ -100,11 +106,14 @@ pub fn serve() -> Result<(), ImagesError> {
     Ok(())
 }
 
-fn pack(layout: &Layout, program: Option<&str>) -> Result<Image, ImagesError> {
-    let Some(name) = program else { return Ok(Image::waiting()?) };
-    let path = layout.program(name);
-    let content = std::fs::read(&path).map_err(|source| ImagesError::Program { path: path.clone(), source })?;
-    Ok(Image::of(&format!("usr/local/bin/{name}"), &content)?)
+fn pack(layout: &Layout, name: &str) -> Result<Image, ImagesError> {
+    let read = |path: &Path| std::fs::read(path).map_err(|source| ImagesError::Program { path: path.into(), source });
+    let program = layout.program(name);
+    let mut libraries = Vec::new();
+    for library in runtime_files(&program)? {
+        libraries.push((library.to_string_lossy().trim_start_matches('/').to_owned(), read(&library)?));
+    }
+    Ok(Image::of(&format!("usr/local/bin/{name}"), &read(&program)?, &libraries)?)
 }
 
 fn answer(stream: &TcpStream, served: &Served) -> std::io::Result<()> {

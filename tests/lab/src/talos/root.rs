@@ -10,7 +10,8 @@ use super::TalosError;
 use crate::layout::Layout;
 use crate::node::FilesError;
 use crate::programs::Program;
-use crate::system::process::{on_path, run};
+use crate::system::libraries::runtime_files;
+use crate::system::process::on_path;
 
 const FOLDERS: [&str; 40] = [
     ".extra",
@@ -131,7 +132,8 @@ pub(super) fn make(layout: &Layout, programs: &[Program]) -> Result<(), TalosErr
     }
     let runc = on_path("runc").unwrap_or_else(|| "runc".into());
     put(&root, "usr/bin/runc.real", |path| std::fs::copy(&runc, path).map(drop))?;
-    for library in libraries(&runc)? {
+    // The loader of most systems looks in `usr/lib`.
+    for library in runtime_files(&runc)? {
         let name = library.file_name().map(|name| format!("usr/lib/{}", name.to_string_lossy())).unwrap_or_default();
         put(&root, &name, |path| std::fs::copy(&library, path).map(drop))?;
     }
@@ -141,11 +143,4 @@ pub(super) fn make(layout: &Layout, programs: &[Program]) -> Result<(), TalosErr
 fn put(root: &Path, place: &str, make: impl FnOnce(&Path) -> std::io::Result<()>) -> Result<(), TalosError> {
     let path = root.join(place);
     make(&path).map_err(|source| FilesError { path, source }.into())
-}
-
-/// What the system's runc is linked with. It is found in `usr/lib`, where the loader of most systems looks.
-fn libraries(program: &Path) -> Result<Vec<PathBuf>, TalosError> {
-    let listed = run("ldd", &[&program.to_string_lossy()])?;
-    let paths = listed.split_whitespace().filter(|word| word.starts_with('/'));
-    Ok(paths.map(PathBuf::from).collect())
 }

@@ -1,0 +1,55 @@
+//! Installs prebuilt programs from conda-forge with `micromamba`. This takes seconds instead of minutes.
+//!
+//! Each package has a pinned version and its own prefix in the cache. A prefix counts as installed only when its marker
+//! file exists, so an interrupted installation starts again.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use super::{ProgramsError, cache_folder};
+use crate::system::process::{on_path, run};
+
+/// The file that marks a complete installation.
+const INSTALLED_MARKER: &str = "installed";
+
+/// A package of conda-forge, in one version.
+pub(super) struct CondaPackage {
+    pub(super) name: &'static str,
+    pub(super) version: &'static str,
+}
+
+impl CondaPackage {
+    /// Returns the folder with the package's programs, and installs the package if necessary. Returns `None` if the
+    /// package is not installed and `micromamba` is not on the PATH.
+    pub(super) fn provide(&self, say: &dyn Fn(&str)) -> Result<Option<PathBuf>, ProgramsError> {
+        let folder = cache_folder()?.join(format!("{}-{}", self.name, self.version));
+        let (prefix, marker) = (folder.join("prefix"), folder.join(INSTALLED_MARKER));
+        if marker.exists() {
+            return Ok(Some(prefix.join("bin")));
+        }
+        let Some(micromamba) = on_path("micromamba") else { return Ok(None) };
+        let file_error = |source| ProgramsError::File { path: folder.clone(), source };
+        std::fs::create_dir_all(&folder).map_err(file_error)?;
+        // Two labs may start at the same time.
+        let lock = File::create(folder.join("lock")).map_err(file_error)?;
+        lock.lock().map_err(file_error)?;
+        if !marker.exists() {
+            if prefix.exists() {
+                std::fs::remove_dir_all(&prefix).map_err(file_error)?;
+            }
+            say(&format!("installing {} {} from conda-forge", self.name, self.version));
+            self.install(&micromamba, &folder, &prefix)?;
+            File::create(&marker).map_err(file_error)?;
+        }
+        Ok(Some(prefix.join("bin")))
+    }
+
+    /// micromamba keeps its downloads in `folder`, too, and not in the user's own root prefix.
+    fn install(&self, micromamba: &Path, folder: &Path, prefix: &Path) -> Result<(), ProgramsError> {
+        let (root, prefix) = (folder.to_string_lossy(), prefix.to_string_lossy());
+        let package = format!("{}={}", self.name, self.version);
+        let options = ["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"];
+        let arguments = [&options[..], &["--root-prefix", &root, "--prefix", &prefix, &package]].concat();
+        run(&micromamba.to_string_lossy(), &arguments).map(drop).map_err(ProgramsError::Conda)
+    }
+}

@@ -1,0 +1,59 @@
+//! Finds the files that a dynamically linked program needs, so that it can start in an otherwise empty container.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use super::process::{ProcessError, run};
+
+/// The program headers and the path of the loader are within this many bytes from the start of an ELF file.
+const HEADER_BYTES: u64 = 4096;
+/// The type of the program header that names the loader.
+const PT_INTERP: usize = 3;
+
+/// Returns the dynamic loader and the shared libraries of a program. A static program has none.
+pub(crate) fn runtime_files(program: &Path) -> Result<BTreeSet<PathBuf>, ProcessError> {
+    let name = program.to_string_lossy();
+    let mut header = Vec::new();
+    std::fs::File::open(program)
+        .and_then(|file| file.take(HEADER_BYTES).read_to_end(&mut header))
+        .map_err(|source| ProcessError::Start { program: name.to_string(), source })?;
+    // `ldd` says "statically linked" if a program needs the loader but no library, like conda-forge's API server.
+    let Some(loader) = loader_path(&header) else { return Ok(BTreeSet::new()) };
+    let listed = run("ldd", &[&name])?;
+    let libraries = listed.split_whitespace().filter(|word| word.starts_with('/')).map(PathBuf::from);
+    Ok(libraries.chain([loader]).collect())
+}
+
+/// Reads the path of the loader from the start of a 64-bit little-endian ELF file.
+fn loader_path(header: &[u8]) -> Option<PathBuf> {
+    let number = |offset: usize, size: usize| {
+        let bytes = header.get(offset..)?.get(..size)?;
+        Some(bytes.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
+    };
+    header.starts_with(b"\x7fELF").then_some(())?;
+    let (table, entry_size, entries) = (number(32, 4)?, number(54, 2)?, number(56, 2)?);
+    let entry = (0..entries).map(|index| table + index * entry_size).find(|at| number(*at, 4) == Some(PT_INTERP))?;
+    let path = header.get(number(entry + 8, 4)?..)?.split(|byte| *byte == 0).next()?;
+    Some(PathBuf::from(std::str::from_utf8(path).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dynamic_program_needs_its_loader_and_libc() {
+        let files = runtime_files(Path::new("/bin/sh")).unwrap();
+        let has =
+            |prefix: &str| files.iter().any(|file| file.file_name().unwrap().to_string_lossy().starts_with(prefix));
+        assert!(has("ld-") && has("libc."), "{files:?}");
+        assert!(files.iter().all(|file| file.exists()), "{files:?}");
+    }
+
+    #[test]
+    fn other_files_have_no_loader() {
+        assert_eq!(loader_path(b"#!/bin/sh\n"), None);
+        assert_eq!(loader_path(b"\x7fELF"), None);
+    }
+}
