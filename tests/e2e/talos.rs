@@ -19,7 +19,6 @@ const RECEIVES: (&str, &str) = ("\nclusters:", "\nlogs: { listen: \"0.0.0.0:6050
 pub(crate) fn real_nodes(stage: &Stage) {
     let layers = [("machine", "✓ ok"), ("etcd", "✓ ok"), ("apiserver", "✓ ok")];
     let config = stage.config("real-talos", &[RECEIVES]);
-    await_old_kills();
     apply_the_patch_for_logs(stage, &config);
     let mut daemon = stays_healthy(stage, &config, layers);
     logs_arrive(stage, &config);
@@ -33,15 +32,6 @@ pub(crate) fn real_nodes(stage: &Stage) {
     wire::a_watch_reports_a_dead_container(stage);
     vip_leaves_a_dead_api_server(stage);
     playbooks::started_by_talosconfig_alone(stage);
-}
-
-/// In containers, the kernel's log is the host's. So the nodes show the kills of an earlier drill for ten minutes.
-fn await_old_kills() {
-    let is_kill = |line: &str| line.contains("Killed process") && line.contains("(kube-apiserver)");
-    await_that("the kills of an earlier drill are ten minutes old", Duration::from_secs(11 * 60), || {
-        let lately = std::process::Command::new("dmesg").args(["--since", "10 minutes ago"]).output();
-        !lately.is_ok_and(|said| String::from_utf8_lossy(&said.stdout).lines().any(is_kill))
-    });
 }
 
 /// What defib asks of a worker through a control plane, a reader may ask of real Talos. talosctl says the same.

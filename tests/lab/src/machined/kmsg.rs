@@ -1,9 +1,11 @@
 //! The kernel's log in Talos's words: `FACILITY: PRIORITY: [TIME]: MESSAGE`, a record a message, whole: with the
 //! newline at its end and the lines that continue it (` SUBSYSTEM=net`).
 //!
-//! A kernel keeps one log for all namespaces, so it is the same on every node, but for the reports of the OOM killer: a
-//! node has only those about its own processes, since its boot. Read from `/dev/kmsg`, whose records are
-//! `PRIORITY,NUMBER,MICROSECONDS,FLAGS;MESSAGE`, each by one read; when there is no more, the read would block.
+//! A kernel keeps one log for all namespaces. A node gets the OOM killer's reports about its own processes since its
+//! boot, and the host's records below the priority `warning`. So a problem of the host never fails a test.
+//!
+//! Read from `/dev/kmsg`, whose records are `PRIORITY,NUMBER,MICROSECONDS,FLAGS;MESSAGE`, each by one read; when there
+//! is no more, the read would block.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, SeekFrom};
@@ -56,8 +58,13 @@ pub(crate) fn parts(record: &str) -> Option<(SystemTime, &str)> {
     Some((humantime::parse_rfc3339(time).ok()?, message))
 }
 
-/// Takes out the OOM killer's reports about other machines. A report names its cgroup only near its end, so it is held
-/// back until then.
+/// Whether a record has the priority `warning` or a more severe one.
+fn is_warning_or_worse(record: &str) -> bool {
+    record.split(':').nth(1).is_some_and(|priority| PRIORITIES[..=4].contains(&priority.trim()))
+}
+
+/// Takes out the host's warnings and errors, and the OOM killer's reports about other machines. A report names its
+/// cgroup only near its end, so it is held back until then.
 struct Sieve {
     /// What the cgroup of each of the machine's processes has in its path.
     own: String,
@@ -91,7 +98,9 @@ impl Sieve {
         } else if message.starts_with("oom_reaper: ") && !self.ours {
             return Vec::new();
         }
-        let Some((_, report)) = &mut self.report else { return vec![record] };
+        let Some((_, report)) = &mut self.report else {
+            return if is_warning_or_worse(&text) { Vec::new() } else { vec![record] };
+        };
         report.push(record);
         Vec::new()
     }
@@ -168,9 +177,12 @@ mod tests {
             let killed = "Memory cgroup out of memory: Killed process 7 (etcd) total-vm:1kB";
             ["etcd invoked oom-killer: order=0", "Tasks state", &place, killed].map(|text| line(second, text)).to_vec()
         };
-        let (alone, other) = (vec![report(21, "cp1").remove(3)], vec![line(40, "br0: port 1(ops) entered")]);
+        let alone = vec![report(21, "cp1").remove(3)];
+        let other = vec![line(40, "br0: port 1(ops) entered").replace("warning", "   info")];
+        let host_trouble = vec![line(41, "I/O error, dev sda, sector 2048")];
         let endless = report(30, "cp1")[..2].to_vec();
-        let log = [report(5, "cp1"), report(15, "cp10"), report(20, "cp1"), alone, endless, other.clone()].concat();
+        let log = [report(5, "cp1"), report(15, "cp10"), report(20, "cp1"), alone, endless, other.clone()];
+        let log = [log.concat(), host_trouble].concat();
         let mut sieve = Sieve::new("lab/pve1/cp1", SystemTime::UNIX_EPOCH + Duration::from_secs(10));
         let passed = log.into_iter().flat_map(|record| sieve.pass(record.into_bytes()));
         let passed: Vec<_> = passed.map(|record| String::from_utf8(record).unwrap()).collect();

@@ -36,6 +36,10 @@ const BEGINS_WITHIN: Duration = Duration::from_secs(120);
 /// Between two tries.
 const AGAIN: Duration = Duration::from_millis(500);
 
+/// A node shares the host's kernel log, and Talos dates each record from the uptime. The node's time namespace adds 30
+/// days to the uptime. So every record of the host, such as an OOM kill in another lab, is too old to be a finding.
+const UPTIME_OFFSET_S: u32 = 30 * 24 * 3_600;
+
 /// Why there is no cluster of Talos.
 #[derive(Debug, thiserror::Error)]
 pub enum TalosError {
@@ -96,6 +100,8 @@ fn has_ended(lab: &Lab, node: Node) -> bool {
 pub(crate) fn start(lab: &Lab, node: Node) -> Result<(), TalosError> {
     let mut command = Command::new(lab.program_file());
     command.args(["exec", "--detach", "--part", Part::Machined.name(), node.name(), "--"]);
+    // The offset needs CAP_SYS_TIME, so it is set first.
+    command.args(["unshare", "--time", "--boottime", &UPTIME_OFFSET_S.to_string()]);
     command.args(["setpriv", "--bounding-set", "-sys_boot,-sys_module,-sys_time"]);
     command.args(["unshare", "--mount", "--pid", "--fork", "--kill-child", "--uts", "--ipc", "--cgroup"]);
     command.args(["--propagation", "private"]).arg(lab.program_file()).args(["talos-node", node.name()]);
