@@ -93,6 +93,7 @@ licences() {
     | sed 's/ (\*)$//; /^defib/d' | sort -u)
   echo "defib is under the Apache License 2.0. Its program contains these crates, and SQLite, which is in the public domain:"
   echo
+  # shellcheck disable=SC2001 # The first bar of each line is replaced.
   sed 's/|/: /' <<< "$crates"
   while read -r line; do
     for text in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$line"/{LICEN[SC]E,COPYING,COPYRIGHT,NOTICE}*; do
@@ -185,14 +186,14 @@ echo "== building defib for x86-64 and for ARM (about 7 minutes each)"
 machines=(x86_64:amd64 aarch64:arm64)
 targets=("${machines[@]/%:*/-unknown-linux-musl}")
 rustup target add "${targets[@]}"
-cargo build --release --locked -p defib "${targets[@]/#/--target=}"
+cargo build --profile dist --locked -p defib "${targets[@]/#/--target=}"
 
 echo "== packing"
 rm -rf dist
 mkdir dist
-shared_files "$built/x86_64-unknown-linux-musl/release/defib" "$work/shared"
+shared_files "$built/x86_64-unknown-linux-musl/dist/defib" "$work/shared"
 for machine in "${machines[@]}"; do
-  program=$built/${machine%:*}-unknown-linux-musl/release/defib
+  program=$built/${machine%:*}-unknown-linux-musl/dist/defib
   check_program "$program"
   install -m 0755 "$program" "dist/defib-$version-linux-${machine#*:}"
   package "${machine#*:}" "$program"

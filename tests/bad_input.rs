@@ -1,23 +1,20 @@
-//! Bad input of every kind, in every test run: good input, mutated by a seed that is printed, and everything that was
-//! ever found.
+//! Bad input of every kind, in every test run: good input, mutated by a fixed seed, and everything that was ever
+//! found.
 //!
-//! `SEED=n` plays one seed again; `ROUNDS=n` goes on for longer; `CORPUS=DIR` writes the good input down, for `make
-//! fuzz` to begin with. What is in `tests/bad_input/found` is handed in as it is.
+//! `SEED=n` uses another seed, as `make nightly` does; `ROUNDS=n` goes on for longer; `CORPUS=DIR` writes the good
+//! input down, for `make fuzz` to begin with. What is in `tests/bad_input/found` is handed in as it is.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stderr, reason = "the seed is said")]
 
 #[path = "bad_input/good.rs"]
 mod good;
-#[path = "scenarios/play.rs"]
-mod scenarios;
 #[path = "bad_input/targets.rs"]
 mod targets;
 
 use std::alloc::System;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use defib_model::lottery::Lottery;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -32,6 +29,8 @@ fn alone() -> MutexGuard<'static, ()> {
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The default seed. It is fixed, so that one commit always gives one result.
+const SEED: u64 = 1_798_301_346;
 /// So many mutations of each kind of input are handed in.
 const ROUNDS: u64 = 150;
 /// And each is so long at most.
@@ -125,8 +124,7 @@ fn tried(name: &str, target: fn(&[u8]), bytes: &[u8], what: &str) {
 fn no_input_makes_it_panic_and_every_mistake_has_its_place() {
     let _alone = alone();
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let (seed, rounds) = (number("SEED").unwrap_or(since), number("ROUNDS").unwrap_or(ROUNDS));
+    let (seed, rounds) = (number("SEED").unwrap_or(SEED), number("ROUNDS").unwrap_or(ROUNDS));
     eprintln!("SEED={seed}");
     for (name, target) in TARGETS {
         let seeds = good::input(name);

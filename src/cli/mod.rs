@@ -40,6 +40,7 @@ use crate::shown::{Log, causes};
 use crate::yaml::{Problems, choice};
 pub use exit::Exit;
 use said::{error_line, out, sentence, show};
+pub use status::status_screen;
 
 /// The default configuration.
 const CONFIG: &str = "defib.yaml";

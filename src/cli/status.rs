@@ -119,15 +119,7 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
     let now_ms = Clock::start().now().wall.0;
     let defib = again(config);
     if let Some(states) = live {
-        let mode = states.first().map_or(&past.mode, |state| &state.mode);
-        let pause = if mode == "observe" || states.iter().all(|state| !state.pauses.is_empty()) {
-            String::new()
-        } else {
-            format!(". Before you restart a node yourself: `{defib} pause --reason WHY`")
-        };
-        let runs = [format!("defib runs in mode {mode}{pause}"), format!("MORE  {defib} explain")];
-        let after = unwatched.into_iter().chain(runs).collect();
-        screen(states, (Vec::new(), after), &past, &defib).iter().for_each(|line| show(line));
+        status_screen(states, unwatched, &past, &defib).iter().for_each(|line| show(line));
         return exit;
     }
     let first = match holder {
@@ -145,6 +137,19 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
     let around = (vec![first], vec![format!("MORE  {defib} history")]);
     screen(states, around, &past, &defib).iter().for_each(|line| show(line));
     exit
+}
+
+/// Returns the screen that `defib status` prints for a daemon's answer. `notes` stand below the clusters. `defib` is
+/// the command with which the reader starts this program.
+pub fn status_screen(states: Vec<State>, notes: Vec<String>, past: &Past, defib: &str) -> Vec<String> {
+    let mode = states.first().map_or(&past.mode, |state| &state.mode);
+    let pause = if mode == "observe" || states.iter().all(|state| !state.pauses.is_empty()) {
+        String::new()
+    } else {
+        format!(". Before you restart a node yourself: `{defib} pause --reason WHY`")
+    };
+    let runs = [format!("defib runs in mode {mode}{pause}"), format!("MORE  {defib} explain")];
+    screen(states, (Vec::new(), notes.into_iter().chain(runs).collect()), past, defib)
 }
 
 /// The last states in the journal: of the configured clusters, and of others in which something is open. `at_ms` is

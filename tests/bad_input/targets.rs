@@ -126,13 +126,13 @@ fn answers_of_proxmox(bytes: &[u8]) {
 
 fn a_scenario(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    if let Err(why) = crate::scenarios::play("finding-apiserver-down", &text) {
+    if let Err(why) = defib_scenarios::play("finding-apiserver-down", &text) {
         let place = why.strip_prefix("line ").and_then(|rest| rest.split_once(':')?.0.parse::<usize>().ok());
         let lines = text.lines().count().max(1);
         assert!(place.is_some_and(|line| (1..=lines).contains(&line)), "{lines} lines: {why}");
     } else {
         // With fewer credentials it plays as well, and only what could hurt counts as an act.
-        let stage = crate::scenarios::end(&text, "; credentials kubernetes").unwrap();
+        let stage = defib_scenarios::end(&text, "; credentials kubernetes").unwrap();
         assert!(stage.status().is_some() && stage.acts().iter().all(|act| act.class != ActionClass::Harmless));
     }
 }

@@ -8,8 +8,6 @@ use defib_engine::finding::{Class, FindingKey, Layer};
 use defib_engine::status::{Finding, Status};
 use serde::{Deserialize, Serialize};
 
-use crate::play;
-
 /// What there is to say of a control plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -96,7 +94,7 @@ impl Told {
 
 /// Plays a case with these credentials, in mode act with every playbook armed.
 pub(crate) fn tell(text: &str, credentials: &str) -> Result<Told, String> {
-    let stage = play::end(text, &format!("; act; armed everything; credentials {credentials}"))?;
+    let stage = defib_scenarios::end(text, &format!("; act; armed everything; credentials {credentials}"))?;
     let status = stage.status().ok_or("the cluster was never judged")?;
     let state = Level::of(status);
     let (root, node) = root(status).map(named).unzip();

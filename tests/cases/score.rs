@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
 
 use super::answer::Grade;
 
@@ -31,7 +30,7 @@ impl Score {
 
     /// The page shows these figures, or is made to. Rows of the second table that others judge stay.
     pub(crate) fn is_shown(&self, updates: bool) -> Result<(), String> {
-        let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/diagnosis.md");
+        let page = super::repository().join("docs/diagnosis.md");
         let text = std::fs::read_to_string(&page).map_err(|error| format!("{}: {error}", page.display()))?;
         let before = text.lines().take_while(|line| *line != HEAD);
         let after = text.lines().skip_while(|line| *line != HEAD).skip_while(|line| line.starts_with('|'));

@@ -3,8 +3,6 @@
 #![no_main]
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a fuzz target says what it found by panicking")]
 
-#[path = "../scenarios/play.rs"]
-mod scenarios;
 #[path = "../bad_input/targets.rs"]
 mod targets;
 

@@ -5,12 +5,14 @@
 
 #[path = "reload.rs"]
 mod reload;
+#[path = "screen.rs"]
+mod screen;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use defib::journal::{records, restore};
+use defib::journal::{NewRecord, records, restore};
 use defib_engine::action::ActionClass;
 use defib_engine::command::{Ask, Command, Recover, Reply};
 use defib_engine::diagnosis;
@@ -43,7 +45,7 @@ static PLAYBOOKS: LazyLock<Result<Vec<Playbook>, String>> =
     LazyLock::new(|| defib::playbook::load(defib::playbook::SHIPPED, None).map_err(|problems| problems.to_string()));
 
 /// One cluster's world, engine and journal.
-pub(crate) struct Stage {
+pub struct Stage {
     settings: Settings,
     cluster: ClusterId,
     targets: Vec<(Target, ProbeKind)>,
@@ -62,6 +64,7 @@ pub(crate) struct Stage {
     /// Batches that a silent store has not answered.
     unanswered: VecDeque<Batch>,
     journal: Saved,
+    rows: Vec<NewRecord>,
     intents: BTreeMap<StepId, Intent>,
     /// When each reservation of the journal was made.
     reserved_at: Vec<Tick>,
@@ -174,6 +177,7 @@ impl Stage {
             store: Store::Well,
             unanswered: VecDeque::new(),
             journal: Saved::default(),
+            rows: Vec::new(),
             intents: BTreeMap::new(),
             reserved_at: Vec::new(),
             acts: Vec::new(),
@@ -205,12 +209,12 @@ impl Stage {
     }
 
     /// What the engine makes of the cluster now.
-    pub(crate) fn status(&self) -> Option<&Status> {
+    pub fn status(&self) -> Option<&Status> {
         self.fleet.status(&self.cluster)
     }
 
     /// Every step that was started and could hurt.
-    pub(crate) fn acts(&self) -> &[Intent] {
+    pub fn acts(&self) -> &[Intent] {
         &self.acts
     }
 
@@ -250,6 +254,7 @@ impl Stage {
                     self.fleet.status(&self.cluster).map(|status| tell::status(status, self.now, all, &self.full));
                 self.lines.extend(status.unwrap_or_default());
             }
+            "screen" => self.lines.extend(self.screen()),
             "defib restarts" => {
                 // The machine tells how long ago everything was, whatever the wall clock says.
                 for (row, at) in self.journal.reservations.iter_mut().zip(&self.reserved_at) {
@@ -479,7 +484,9 @@ impl Stage {
     fn write(&mut self, batch: &Batch) {
         let number = |id: &str| id.split('-').nth(1).and_then(|number| number.parse().ok()).unwrap_or(0);
         for record in &batch.records {
-            restore::apply_record(&mut self.journal, &records::row(record, &batch.cluster, batch.at, None), None);
+            let row = records::row(record, &batch.cluster, batch.at, None);
+            restore::apply_record(&mut self.journal, &row, None);
+            self.rows.push(row);
             match record {
                 Record::Incident { incident, .. } => raise(&mut self.journal.last_incident, batch, number(incident)),
                 Record::Decision { run, .. } | Record::Announced { run, .. } => {

@@ -26,15 +26,20 @@ const CHANGED: &str = "changed";
 const MORE: &str = "# In full: ";
 
 impl InFull {
+    /// Every finding, check and change.
+    pub(crate) fn everything() -> InFull {
+        let rules = diagnosis::ALL.iter().map(|rule| rule.name);
+        let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check| check.name);
+        InFull(rules.chain(checks).chain([WHEN, CHANGED]).collect())
+    }
+
     /// Those that the file's name begins with, after its kind: `guard-quorum-single` shows `quorum`. And those that a
     /// line of its opening names: `# In full: identity, fresh.`
     ///
     /// # Errors
     /// A name of the opening that is neither a finding nor a check.
     pub(crate) fn of(file: &str, opening: &str) -> Result<InFull, String> {
-        let rules = diagnosis::ALL.iter().map(|rule| rule.name);
-        let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check| check.name);
-        let all: Vec<_> = rules.chain(checks).chain([WHEN, CHANGED]).collect();
+        let InFull(all) = InFull::everything();
         let about = file.split_once('-').map_or("", |(_, about)| about);
         let begins =
             |name: &&str| about.strip_prefix(*name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));

@@ -1,10 +1,9 @@
-//! What a test run plays, case by case: fixed seeds, and some that the commit chooses.
+//! What a test run plays, case by case.
 //!
-//! The same commit always plays the same. Where `SEEDS=n` is asked for, the clock chooses n seeds instead, the program
+//! Every commit plays the same seeds. Where `SEEDS=n` is asked for, the clock chooses n seeds instead, the program
 //! is killed over every write, and no guard is left out.
 
 use std::ops::Range;
-use std::process::Command;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use defib::daemon::replay;
@@ -67,14 +66,15 @@ const ONCE_FOUND: [u64; 20] = [
 const CRASHED: [u64; 2] = [49, 29];
 /// This one restarts a kubelet, and nothing else.
 const LOST_CALLER: u64 = 29;
-/// One write in so many is the program's last; which ones, the commit chooses.
-const CRASHES_EVERY: u64 = 4;
+/// One write in so many is the program's last. `make nightly` tries every write.
+const CRASHES_EVERY: u64 = 8;
 /// What is recorded of these is replayed; the last begins in the middle.
 const RECORDED: [u64; 9] = [1, 2, 3, 4, 5, 6, 7, 8, 20];
 /// These are played twice.
 const TWICE: [u64; 3] = [1, 7, 49];
-/// The commit chooses so many.
-const SEEDS: u64 = 150;
+/// A test run plays [`SEEDS`] seeds from this one on. No other case uses them.
+const FIRST_SEED: u64 = 1_000_000;
+const SEEDS: u64 = 20;
 /// From which seed on to look for one that misses a guard: so the test is short. Where none stands here, from the
 /// first.
 const MISSED_FROM: [(&str, u64); 11] = [
@@ -91,9 +91,9 @@ const MISSED_FROM: [(&str, u64); 11] = [
     ("budget", 8),
 ];
 
-/// Every case, in its order; `count` seeds that the clock chooses, or else those of the commit.
+/// Every case, in its order; `count` seeds that the clock chooses, or else the fixed ones.
 pub(crate) fn all(count: Option<u64>) -> Vec<Trial> {
-    let first = if count.is_some() { clock() } else { commit() };
+    let first = if count.is_some() { clock() } else { FIRST_SEED };
     let every = if count.is_some() { 1 } else { CRASHES_EVERY };
     let chosen = first..first + count.unwrap_or(SEEDS);
     let mut cases = vec![
@@ -121,15 +121,6 @@ pub(crate) fn all(count: Option<u64>) -> Vec<Trial> {
 /// Seeds that no run before had.
 fn clock() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()) * 1_000_000
-}
-
-/// A number made of the commit's hash; 0 outside a repository.
-fn commit() -> u64 {
-    // The tests may run as root in a person's clone.
-    let mut git = Command::new("git");
-    git.args(["-c", "safe.directory=*", "rev-parse", "HEAD"]).current_dir(env!("CARGO_MANIFEST_DIR"));
-    let hash = git.output().ok().and_then(|output| String::from_utf8(output.stdout).ok());
-    hash.and_then(|hash| u64::from_str_radix(hash.get(..12)?, 16).ok()).unwrap_or_default()
 }
 
 /// Nothing is violated, and everything is repaired in the end.

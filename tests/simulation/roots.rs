@@ -67,19 +67,20 @@ fn named_by(kind: Kind) -> &'static [&'static str] {
 
 /// `docs/diagnosis.md` shows how often the root names the planted fault. Whoever changes that figure does so by hand.
 pub(crate) fn name_the_planted_fault() -> Result<(), Failed> {
-    let (mut plays, mut right) = (0, 0);
-    for (kind, _) in Kind::all().filter(|(kind, _)| !named_by(*kind).is_empty()) {
-        for (node, way) in [("cp1", Way::KubeVip), ("cp1", Way::Talos), ("cp2", Way::KubeVip)] {
-            let fault = Fault { kind, node: node.to_owned() };
-            let root = longest_root(&fault, way)?;
-            let names =
-                |root: &(&str, String)| named_by(kind).contains(&root.0) && [node, "cluster"].contains(&&*root.1);
-            plays += 1;
-            if root.as_ref().is_some_and(names) {
-                right += 1;
-            } else {
-                println!("open: {fault} with {way:?}: the root is {root:?}");
-            }
+    let places = [("cp1", Way::KubeVip), ("cp1", Way::Talos), ("cp2", Way::KubeVip)];
+    let kinds = Kind::all().map(|(kind, _)| kind).filter(|kind| !named_by(*kind).is_empty());
+    let faults: Vec<(Fault, Way)> =
+        kinds.flat_map(|kind| places.map(|(node, way)| (Fault { kind, node: node.to_owned() }, way))).collect();
+    let roots = defib_scenarios::play_all(&faults, |(fault, way)| longest_root(fault, *way))?;
+    let (plays, mut right) = (faults.len(), 0);
+    for ((fault, way), root) in faults.iter().zip(roots) {
+        let names = |(finding, node): &(&str, String)| {
+            named_by(fault.kind).contains(finding) && [fault.node.as_str(), "cluster"].contains(&node.as_str())
+        };
+        if root.as_ref().is_some_and(names) {
+            right += 1;
+        } else {
+            println!("open: {fault} with {way:?}: the root is {root:?}");
         }
     }
     let row = format!("| simulation: one planted fault | {plays} | {right} |");
@@ -91,7 +92,7 @@ pub(crate) fn name_the_planted_fault() -> Result<(), Failed> {
 }
 
 /// The finding and its node.
-fn longest_root(fault: &Fault, way: Way) -> Result<Option<(&'static str, String)>, Failed> {
+fn longest_root(fault: &Fault, way: Way) -> Result<Option<(&'static str, String)>, String> {
     let playbooks = playbook::load(playbook::SHIPPED, None).map_err(|problems| problems.to_string())?;
     let (mut settings, mut model) = (world::settings(3, Mode::Observe, playbooks), Model::well(3, way, 1));
     if fault.kind.is_beneath() {

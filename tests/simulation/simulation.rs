@@ -5,7 +5,7 @@
 //! second program watches the same cluster; or, one time in five, one trouble alone, which must be over within its
 //! bound. After every step the invariants are judged.
 //!
-//! A test run plays named [`cases`]: the same commit plays the same seeds. `cargo test -p defib-simulation --
+//! A test run plays named [`cases`]: every commit plays the same seeds. `cargo test -p defib-simulation --
 //! without::quorum` runs one case, `-- --list` shows them all. Three variables ask for something else, as `make
 //! simulate` does: `SEEDS=n` plays n seeds that the clock chooses, `SEED=n` plays one and prints its story,
 //! `WITHOUT=guard` leaves a guard out until some seed finds that it is missing. Whatever plays seeds ends with one JSON
@@ -64,10 +64,6 @@ fn number(name: &str) -> Option<u64> {
 }
 
 fn main() -> ExitCode {
-    if std::env::var("DEFIB_WITHOUT_SIMULATION").is_ok_and(|value| value == "1") {
-        println!("left out: the simulation (DEFIB_WITHOUT_SIMULATION=1)");
-        return ExitCode::SUCCESS;
-    }
     let began = Instant::now();
     let without = std::env::var("WITHOUT").ok();
     let guards = match without.as_deref().map(|name| (name, Guards::all_but(name))) {
@@ -140,11 +136,11 @@ fn on_every_core<T>(left: impl Iterator<Item = T> + Send, play: impl Fn(T, &mut 
     whole.into_inner().unwrap_or_default()
 }
 
-/// The first violation of seeds that are the same in every run, played eight at a time, and what came of all that were.
+/// Plays fixed seeds, one on each core, until the first violation. Returns it, and the tally of all seeds played.
 fn first_violation(guards: Guards, from: u64, within: u64) -> (Option<(u64, Violation)>, Tally) {
     let mut whole = Tally::default();
-    for first in (from..=within).step_by(8) {
-        whole.add(many(&[], first..(first + 8).min(within + 1), guards));
+    for first in (from..=within).step_by(cores()) {
+        whole.add(many(&[], first..(first + cores() as u64).min(within + 1), guards));
         if let Some((seed, _, violation)) = whole.violations.first() {
             return (Some((*seed, violation.clone())), whole);
         }

@@ -1,9 +1,9 @@
 //! The judges of the diagnosis; `make diagnose` prints what they find.
 //!
 //! A case is an outage that people reported, or a look-alike, with the one right answer. It is played with all
-//! credentials, and with every part of them. Less knowledge may only turn an answer into *unknown*: never into another
-//! root, never into another act. `tests/cases/README.md` tells how a file is written. [`chains`] and [`noise`]
-//! generate more.
+//! credentials, and with parts of them: [`USUAL_SETS`], or every part in `make diagnose`. Less knowledge may only turn
+//! an answer into *unknown*: never into another root, never into another act. `tests/cases/README.md` tells how a file
+//! is written. [`chains`] and [`noise`] generate more.
 
 #![expect(clippy::print_stdout, reason = "the score")]
 
@@ -15,13 +15,21 @@ mod sure;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use answer::{Answer, Grade, Told};
+use defib_scenarios::play_all;
 use score::Score;
 
 /// All that a configuration can give.
 const ALL: [&str; 3] = ["kubernetes", "etcd", "talos"];
+
+/// The partial sets of credentials that the README describes.
+const USUAL_SETS: [&str; 3] = ["kubernetes etcd", "kubernetes", "talos"];
+
+/// Whether cases are played with this partial set of credentials. `EVERY_CREDENTIAL_SET=1` asks for all of them.
+fn is_played(credentials: &str) -> bool {
+    USUAL_SETS.contains(&credentials) || std::env::var_os("EVERY_CREDENTIAL_SET").is_some_and(|value| value == "1")
+}
 
 /// One file.
 struct Case {
@@ -57,13 +65,15 @@ impl Case {
 
     fn play(&self) -> Result<Plays, String> {
         let held = credentials(&self.text);
-        let part = |bits: usize| {
+        let set = |bits: usize| {
             let names = held.iter().enumerate().filter(|(index, _)| (bits >> index) & 1 == 1);
             let names: Vec<&str> = names.map(|(_, name)| *name).collect();
-            let credentials = if names.is_empty() { "none".to_owned() } else { names.join(" ") };
-            answer::tell(&self.text, &credentials).map(|told| (credentials, told))
+            if names.is_empty() { "none".to_owned() } else { names.join(" ") }
         };
-        (0..1 << held.len()).rev().map(part).collect::<Result<_, _>>().map_err(|why| format!("{}: {why}", self.name))
+        let all = (1 << held.len()) - 1;
+        let sets = std::iter::once(set(all)).chain((0..all).rev().map(set).filter(|set| is_played(set)));
+        let play = |set: String| answer::tell(&self.text, &set).map(|told| (set, told));
+        sets.map(play).collect::<Result<_, _>>().map_err(|why| format!("{}: {why}", self.name))
     }
 }
 
@@ -96,7 +106,9 @@ impl Open {
     fn read() -> Result<Open, String> {
         let written =
             std::fs::read_to_string(folder().join("open.txt")).map_err(|error| format!("open.txt: {error}"))?;
-        let gone = written.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned);
+        let gone = written.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let gone =
+            gone.filter(|name| name.split_once(" with ").is_none_or(|(_, set)| is_played(set))).map(str::to_owned);
         Ok(Open { gone: gone.collect(), written, unlisted: Vec::new() })
     }
 
@@ -124,8 +136,12 @@ fn updates() -> bool {
     std::env::var_os("UPDATE_SCENARIOS").is_some_and(|value| value == "1")
 }
 
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap_or(Path::new("")).to_owned()
+}
+
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases")
+    repository().join("tests/cases")
 }
 
 /// The file, or the files of the folder and of the folders in it.
@@ -144,22 +160,6 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, String> {
 fn cases(path: &Path) -> Result<Vec<Case>, String> {
     let read = |file: &PathBuf| Case::read(file, &folder()).map_err(|why| format!("{}: {why}", file.display()));
     files(path)?.iter().map(read).collect()
-}
-
-/// Plays all of them, on every processor; gives the results in their order.
-fn play_all<T: Sync, R: Send>(all: &[T], play: impl Fn(&T) -> Result<R, String> + Sync) -> Result<Vec<R>, String> {
-    let left = Mutex::new(all.iter().enumerate());
-    let some = || Vec::from_iter(std::iter::from_fn(|| left.lock().ok()?.next()).map(|(at, one)| (at, play(one))));
-    let mut played = std::thread::scope(|scope| {
-        let hands = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads: Vec<_> = (0..hands).map(|_| scope.spawn(some)).collect();
-        threads.into_iter().try_fold(Vec::new(), |mut played, thread| {
-            played.extend(thread.join().map_err(|_| "a play panics")?);
-            Ok::<_, String>(played)
-        })
-    })?;
-    played.sort_by_key(|(at, _)| *at);
-    played.into_iter().map(|(_, result)| result).collect()
 }
 
 fn judge_cases(cases: &[Case], score: &mut Score, open: &mut Open) -> Result<(), String> {
@@ -199,7 +199,7 @@ fn judge_made(made: &[Made], open: &mut Open) -> Result<usize, String> {
 fn diagnose() -> Result<(), String> {
     let (mut score, mut open) = (Score::default(), Open::read()?);
     let (cases, whole) = match std::env::var_os("CASES").filter(|path| !path.is_empty()) {
-        Some(path) => (cases(Path::new(&path))?, false),
+        Some(path) => (cases(&repository().join(path))?, false),
         None => (cases(&folder())?, true),
     };
     judge_cases(&cases, &mut score, &mut open)?;

@@ -3,14 +3,10 @@
 //! The files are compared byte for byte; `UPDATE_SCENARIOS=1` writes what came out instead. `tests/scenarios/README.md`
 //! tells the words. Left out: whether what came out is right, which is for whoever reads the file.
 
-#[path = "cases/mod.rs"]
-mod cases;
-#[path = "scenarios/play.rs"]
-mod play;
-
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use play::play;
+use defib_scenarios::{play, play_all};
 
 /// So many lines around a difference are shown.
 const CONTEXT: usize = 3;
@@ -23,21 +19,31 @@ fn every_scenario_comes_out_as_written() -> Result<(), String> {
     assert!(!files.is_empty(), "there is no scenario");
     // One difference is enough for `make mutants`, which plays all of them hundreds of times.
     let fail_fast = std::env::var_os("FAIL_FAST").is_some();
-    let mut wrong = Vec::new();
-    for file in &files {
-        if fail_fast && !wrong.is_empty() {
-            break;
+    let has_failed = AtomicBool::new(false);
+    let check = |file: &PathBuf| {
+        if fail_fast && has_failed.load(Ordering::Relaxed) {
+            return Ok(None);
         }
-        let text = read(file)?;
-        match play(&file.file_stem().unwrap_or_default().to_string_lossy(), &text) {
-            Err(why) => wrong.push(format!("{}: {why}", file.display())),
-            Ok(out) if out == text => {}
-            Ok(out) if update => std::fs::write(file, out).map_err(|error| format!("{}: {error}", file.display()))?,
-            Ok(out) => wrong.push(format!("{}: differs\n{}", file.display(), difference(&text, &out))),
-        }
-    }
+        let problem = compare(file, update)?;
+        has_failed.fetch_or(problem.is_some(), Ordering::Relaxed);
+        Ok(problem.map(|problem| format!("{}: {problem}", file.display())))
+    };
+    let wrong: Vec<String> = play_all(&files, check)?.into_iter().flatten().collect();
     assert!(wrong.is_empty(), "{} of {} scenarios\n\n{}", wrong.len(), files.len(), wrong.join("\n"));
     Ok(())
+}
+
+/// Plays a scenario, and returns what is wrong with it. With `update`, a different output is written to the file.
+fn compare(file: &Path, update: bool) -> Result<Option<String>, String> {
+    let text = read(file)?;
+    match play(&file.file_stem().unwrap_or_default().to_string_lossy(), &text) {
+        Err(why) => Ok(Some(why)),
+        Ok(out) if out == text => Ok(None),
+        Ok(out) if update => {
+            std::fs::write(file, out).map(|()| None).map_err(|error| format!("{}: {error}", file.display()))
+        }
+        Ok(out) => Ok(Some(format!("differs\n{}", difference(&text, &out)))),
+    }
 }
 
 #[test]
@@ -65,8 +71,8 @@ fn read(file: &Path) -> Result<String, String> {
 
 /// Those of `tests/scenarios`, or of the folder that the variable `SCENARIOS` names.
 fn files() -> Result<Vec<PathBuf>, String> {
-    let own = || Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
-    let folder = std::env::var_os("SCENARIOS").map_or_else(own, PathBuf::from);
+    let own = || PathBuf::from(env!("CARGO_MANIFEST_DIR"));
+    let folder = std::env::var_os("SCENARIOS").map_or_else(own, |folder| own().join("../..").join(folder));
     let entries = std::fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
     let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     files.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));

@@ -1,0 +1,36 @@
+//! `defib-play FILE`, behind `make play`: plays one case or scenario, and prints its events and the status screen.
+
+#![expect(clippy::print_stderr, reason = "this program reports to a terminal")]
+
+use std::io::{ErrorKind, Write};
+use std::path::Path;
+use std::process::ExitCode;
+
+/// A case has a few kilobytes.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+fn main() -> ExitCode {
+    let arguments: Vec<_> = std::env::args_os().skip(1).collect();
+    let result = match arguments.as_slice() {
+        [file] if !file.is_empty() => play(Path::new(file)),
+        _ => Err("usage: make play CASE=FILE".to_owned()),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            eprintln!("{message}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn play(file: &Path) -> Result<(), String> {
+    let in_file = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
+    let bytes = defib::file::read(file, FILE_BYTES_MAX).map_err(|error| in_file(&error))?;
+    let text = String::from_utf8(bytes).map_err(|error| in_file(&error))?;
+    let lines = defib_scenarios::transcript(text.trim_start_matches('\u{feff}')).map_err(|error| in_file(&error))?;
+    match writeln!(std::io::stdout(), "{}", lines.join("\n")) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(format!("cannot write the output: {error}")),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,45 @@
+//! The input line `screen`: what `defib status` would print at this moment.
+
+use defib::api::{self, Frame, Watched};
+use defib::journal::{NewRecord, RecordRow};
+use defib::past::Past;
+use defib_engine::observation::{Needs, ProbeKind};
+
+use super::Stage;
+
+/// The VIP of every scenario. The nodes have the addresses 192.0.2.1, 192.0.2.2 and so on.
+const VIP: &str = "192.0.2.100:6443";
+
+impl Stage {
+    /// Returns the lines of the status screen, each with the prefix `| `.
+    pub(crate) fn screen(&self) -> Vec<String> {
+        let watched = self.watched();
+        let state = api::state(Frame::of(watched.about(self.settings.mode), self.clocks()), self.status());
+        let as_stored = |(seq, row): (i64, &NewRecord)| RecordRow {
+            seq,
+            at_ms: row.at_ms,
+            cluster: row.cluster.clone(),
+            body: row.body.clone(),
+            ..RecordRow::read(0, 0, "", "", Default::default())
+        };
+        let rows: Vec<RecordRow> = (1..).zip(&self.rows).map(as_stored).collect();
+        let lines = defib::cli::status_screen(vec![state], Vec::new(), &Past::of(&rows), "defib");
+        lines.iter().flat_map(|line| line.split('\n')).map(|line| format!("| {line}")).collect()
+    }
+
+    /// What a configuration would say about the cluster.
+    fn watched(&self) -> Watched {
+        let settings = self.settings.clusters.get(&self.cluster).cloned().unwrap_or_default();
+        let addresses: Vec<String> = (1..=settings.nodes.len()).map(|number| format!("192.0.2.{number}")).collect();
+        Watched {
+            name: self.cluster.clone(),
+            servers: addresses.iter().map(|address| format!("{address}:6443")).collect(),
+            addresses,
+            vip: settings.sources.contains(&ProbeKind::Vip).then(|| VIP.to_owned()),
+            talos: settings.sources.iter().any(|kind| kind.spec().needs == Needs::Talos),
+            armed: settings.armed.into_iter().collect(),
+            nodes: settings.nodes,
+            ..Watched::default()
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! `make play`: the events, the status screen and the actions of a case file outside the repository.
+
+#![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
+
+use std::process::Command;
+
+const HUNG_API_SERVER: &str = "# An API server hangs.\n\n> cluster prod: cp1 cp2 cp3; vip; canaries 1\n> run 6m\n\
+    > screen\n> cp2 apiserver: silent\n> run 45s\n\n= {\"state\": \"degraded\"}\n";
+
+/// Returns the exit code, stdout and stderr.
+fn play(text: &str) -> (i32, String, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("my case.txt");
+    std::fs::write(&file, text).unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_defib-play")).arg(&file).output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+}
+
+#[test]
+fn it_prints_full_sentences_each_screen_and_the_actions() {
+    let (code, output, errors) = play(HUNG_API_SERVER);
+    assert_eq!((code, errors.as_str()), (0, ""));
+    assert!(output.contains("> screen\n| ✓ HEALTHY prod"), "{output}");
+    assert!(output.contains(" finding  apiserver-hung cp2: "), "{output}");
+    assert_eq!(output.matches("\n| defib runs in mode act").count(), 2, "{output}");
+    assert!(output.ends_with("\n| MORE  defib explain\nACTS [\"restart-apiserver cp2\"]\n"), "{output}");
+}
+
+#[test]
+fn a_file_that_names_a_mode_keeps_it() {
+    let (_, output, _) = play(&HUNG_API_SERVER.replace("canaries 1", "canaries 1; observe"));
+    assert!(output.contains("| defib runs in mode observe") && output.ends_with("\nACTS []\n"), "{output}");
+}
+
+#[test]
+fn the_screen_has_the_commands_for_the_clusters_credentials() {
+    let (_, with_talos, _) = play(&HUNG_API_SERVER.replace("canaries 1", "observe"));
+    let (_, without, _) = play(&HUNG_API_SERVER.replace("canaries 1", "credentials kubernetes etcd"));
+    assert!(with_talos.contains("talosctl -n 192.0.2.2"), "{with_talos}");
+    assert!(without.contains("crictl") && !without.contains("talosctl"), "{without}");
+}
+
+#[test]
+fn a_file_from_a_windows_editor_plays_the_same() {
+    assert_eq!(play(&format!("\u{feff}{}", HUNG_API_SERVER.replace('\n', "\r\n"))), play(HUNG_API_SERVER));
+}
+
+#[test]
+fn an_error_names_the_file_and_the_line() {
+    let (code, output, errors) = play(&HUNG_API_SERVER.replace("silent", "asleep"));
+    assert_eq!((code, output.as_str()), (2, ""));
+    assert!(errors.contains("my case.txt: line 6: "), "{errors}");
+}
