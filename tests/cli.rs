@@ -2,15 +2,15 @@
 //! terminal, JSON, and a live daemon behind its socket. No lab: what is watched are ports of the loopback.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test says what went wrong by panicking")]
-#![expect(clippy::print_stderr, reason = "what is left out is said")]
+#![expect(clippy::print_stderr, reason = "a test reports its figures")]
 
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use defib_harness::{has_root, nightly_time_limit, reserve_port};
 use serde_json::Value;
 
 #[path = "cli/answers.rs"]
@@ -64,7 +64,7 @@ struct Stage {
 impl Stage {
     fn new() -> Stage {
         let folder = tempfile::tempdir().unwrap();
-        let port = free_port();
+        let port = reserve_port();
         let [apiserver, etcd, talos] = [(); 3].map(|()| listens());
         let text = format!(
             "mode: act\njournal: journal\nlisten: 127.0.0.1:{port}\nclusters:\n  - name: prod\n    arm: [restart-kubelet]\n    \
@@ -80,7 +80,7 @@ impl Stage {
         let text = read(&stage.path("defib.yaml"));
         let (before, after) = text.split_once("apiserver: ").unwrap();
         let (_, after) = after.split_once(',').unwrap();
-        std::fs::write(stage.path("defib.yaml"), format!("{before}apiserver: {},{after}", free_port())).unwrap();
+        std::fs::write(stage.path("defib.yaml"), format!("{before}apiserver: {},{after}", reserve_port())).unwrap();
         stage
     }
 
@@ -145,16 +145,6 @@ impl Stage {
         // Where it is awaited, whoever answers may not be there yet.
         ask().unwrap_or_else(|error: std::io::Error| error.to_string())
     }
-}
-
-/// A port on which nobody listens. It lies below those that the kernel hands out, so no other test gets it meanwhile.
-fn free_port() -> u16 {
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    const PORTS: u32 = 10_000;
-    // Two runs of these tests begin at different ports.
-    let first = std::process::id() % 20 * 500;
-    let next = |_| u16::try_from(20_000 + (first + TAKEN.fetch_add(1, Ordering::Relaxed)) % PORTS).unwrap();
-    (0..PORTS).map(next).find(|port| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap()
 }
 
 /// The port of a server that takes connections: without a credential nothing more is known of it.
@@ -316,7 +306,7 @@ fn sigterm_ends_it_soon_and_a_killed_daemons_socket_is_replaced() {
     let daemon = stage.daemon();
     let (took, code) = daemon.end();
     assert_eq!(code, 0);
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    nightly_time_limit(took, Duration::from_secs(2));
     assert!(!stage.journal().join("defib.sock").exists());
 }
 
@@ -525,20 +515,13 @@ fn a_full_and_a_read_only_disk_cost_only_the_acting() {
         command.arg(stage.journal()).arg(DEFIB).arg(stage.path("defib.yaml")).stdin(Stdio::null());
         command
     };
-    if !is_root() {
-        eprintln!("left out, for it needs root: a full and a read-only disk");
+    if !has_root() {
         return;
     }
     observes_only(&stage, mounted("size=8k"), "journal");
     observes_only(&stage, mounted("ro,size=1m"), "journal");
 }
 
-fn is_root() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    status.lines().any(|line| line.starts_with("Uid:") && line.split_whitespace().nth(2) == Some("0"))
-}
-
-/// A control plane's machine configuration as `talosctl gen config` nests it, with authorities that openssl made.
 #[test]
 fn playbooks_are_listed_shown_and_linted() {
     let stage = Stage::new();

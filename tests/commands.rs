@@ -57,6 +57,9 @@ fn judge(room: &Room, words: &[String]) -> Result<(), String> {
 
 #[test]
 fn every_printed_command_passes_its_judge() {
+    if !defib_harness::has_root() {
+        return;
+    }
     let mut calls = BTreeMap::new();
     for (line, place) in printed::all() {
         calls.extend(shell::calls(&line).into_iter().map(|words| (words, place.clone())));
@@ -80,6 +83,9 @@ fn every_printed_command_passes_its_judge() {
 
 #[test]
 fn a_mistake_on_purpose_fails() {
+    if !defib_harness::has_root() {
+        return;
+    }
     let room = Room::new();
     let flags = printed::PROGRAMS.map(|program| format!("{program} --no-such-flag"));
     let others = [

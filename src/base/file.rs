@@ -178,7 +178,7 @@ mod tests {
         writer.join().unwrap();
         let began = Instant::now();
         assert_eq!(read(&pipe, 100).unwrap_err().kind(), ErrorKind::TimedOut);
-        assert!(began.elapsed() < PIPE_WITHIN * 2);
+        defib_harness::nightly_time_limit(began.elapsed(), PIPE_WITHIN * 2);
     }
 
     #[test]

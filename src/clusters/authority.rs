@@ -262,6 +262,9 @@ mod tests {
     /// Talos makes P-256 and Ed25519 CAs, kubeadm RSA.
     #[test]
     fn what_every_kind_of_authority_signs_is_accepted_by_openssl_and_by_a_server() {
+        if !defib_harness::has_program("openssl") {
+            return;
+        }
         let folder = tempfile::tempdir().unwrap();
         for kind in [
             "ecparam -name prime256v1 -genkey",
@@ -295,6 +298,9 @@ mod tests {
 
     #[test]
     fn nothing_outlives_its_authority() {
+        if !defib_harness::has_program("openssl") {
+            return;
+        }
         let folder = tempfile::tempdir().unwrap();
         openssl(folder.path(), "genpkey -algorithm ed25519 -out ca.key");
         openssl(folder.path(), "req -x509 -new -key ca.key -subj /CN=a -days 9 -out ca.crt");

@@ -1,4 +1,4 @@
-//! Generates the client of the part of Talos's API that defib speaks. Needs the system's `protoc`.
+//! Generates the client of the part of Talos's API that defib speaks. Needs `protoc`, or what `PROTOC` names.
 
 fn main() -> Result<(), String> {
     let folder = "client/talos/wire";

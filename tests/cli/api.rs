@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{Daemon, Stage, await_that, exchange, free_port, said};
+use super::{Daemon, Stage, await_that, exchange, reserve_port, said};
 
 /// Prints a line for each mistake. It is stricter than the document, which allows the keys and kinds of later versions.
 const JUDGE: &str = r"
@@ -38,7 +38,7 @@ fn get(port: u16, path: &str) -> Option<(String, Value)> {
 
 #[test]
 fn the_answers_during_an_outage_are_those_of_the_served_document() {
-    let (stage, port) = (Stage::new(), free_port());
+    let (stage, port) = (Stage::new(), reserve_port());
     let mut rehearse = stage.command(&["rehearse", "incident-a", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
     let _rehearsal = Daemon(rehearse.env("TMPDIR", stage.folder.path()).stdout(Stdio::null()).spawn().unwrap());
     await_that("it listens", || get(port, "/api/v1/status").is_some());
@@ -48,15 +48,16 @@ fn the_answers_during_an_outage_are_those_of_the_served_document() {
         answers.push(json!([documented, status, answer]));
         answer
     };
-    // The story sets the pace: until people can use the cluster again.
+    // The story sets the pace, so a short state may pass between two requests.
     for asked in 0.. {
-        assert!(asked < 3_000, "the outage does not end: {states:?}");
+        assert!(asked < 600, "the story has no verified repair: {states:?}");
         let state = ask("/api/v1/status", "")[0]["state"].as_str().unwrap().to_owned();
         if states.last() != Some(&state) {
             ask("/api/v1/clusters/{cluster}/plans", "");
-            states.push(state.clone());
+            states.push(state);
         }
-        if states.iter().any(|state| state == "outage") && state != "outage" {
+        let (_, history) = get(port, "/api/v1/history").unwrap();
+        if history.as_array().unwrap().iter().any(|record| record["kind"] == "run") {
             break;
         }
         std::thread::sleep(Duration::from_millis(200));
@@ -67,15 +68,23 @@ fn the_answers_during_an_outage_are_those_of_the_served_document() {
     assert!(kinds.is_superset(&["finding", "incident", "decision", "outcome"].into()), "{kinds:?}");
     let document = ask("/api/v1/openapi.json", "");
 
+    // This outage lasts, so its answers are always among those that are judged.
+    let outage = Stage::in_an_outage();
+    let _daemon = outage.daemon();
+    await_that("there is an outage", || {
+        get(outage.port, "/api/v1/status").is_some_and(|(_, status)| status[0]["state"] == "outage")
+    });
+    for documented in ["/api/v1/status", "/api/v1/clusters/{cluster}/plans"] {
+        let (status, answer) = get(outage.port, &documented.replace("{cluster}", "prod")).unwrap();
+        answers.push(json!([documented, status, answer]));
+    }
+
+    let Some(python) = defib_harness::python_with("jsonschema") else { return };
     let judged = |answers: &[Value]| {
         std::fs::write(stage.path("judged.json"), json!([document, answers]).to_string()).unwrap();
-        said(Command::new("python3").args(["-c", JUDGE]).arg(stage.path("judged.json")).output().unwrap())
+        said(Command::new(python).args(["-c", JUDGE]).arg(stage.path("judged.json")).output().unwrap())
     };
     let (code, mistakes, complained) = judged(&answers);
-    if complained.contains("No module named") {
-        eprintln!("left out, for python3-jsonschema is not installed (deploy/setup.sh judges does it)");
-        return;
-    }
     assert_eq!((code, mistakes.as_str()), (0, ""), "{complained}");
     let mut wrong = answers.swap_remove(0);
     (wrong[2][0]["state"], wrong[2][0]["unheard"]) = (json!("fine"), json!(1));

@@ -5,15 +5,20 @@ use std::process::Command;
 
 use super::{Stage, await_that, read};
 
+/// Runs openssl in the stage's folder, and returns its output.
+fn openssl(stage: &Stage, line: &str) -> String {
+    let ran = Command::new("openssl").args(line.split_whitespace()).current_dir(stage.folder.path()).output().unwrap();
+    assert!(ran.status.success(), "openssl {line}: {}", String::from_utf8_lossy(&ran.stderr));
+    String::from_utf8(ran.stdout).unwrap()
+}
+
 #[test]
 fn client_certificates_are_issued_from_a_machine_configuration() {
+    if !defib_harness::has_program("openssl") {
+        return;
+    }
     let stage = Stage::new();
-    let openssl = |line: &str| {
-        let ran = Command::new("openssl").args(line.split_whitespace()).current_dir(stage.folder.path()).output();
-        let ran = ran.unwrap();
-        assert!(ran.status.success(), "openssl {line}: {}", String::from_utf8_lossy(&ran.stderr));
-        String::from_utf8(ran.stdout).unwrap()
-    };
+    let openssl = |line: &str| openssl(&stage, line);
     let authority = |name: &str| {
         openssl(&format!("ecparam -name prime256v1 -genkey -noout -out {name}.key"));
         openssl(&format!("req -x509 -new -key {name}.key -subj /O={name} -days 3650 -out {name}.crt"));
@@ -77,6 +82,9 @@ fn client_certificates_are_issued_from_a_machine_configuration() {
 
 #[test]
 fn the_authority_of_etcd_is_doubted_for_kubernetes() {
+    if !defib_harness::has_program("openssl") {
+        return;
+    }
     let stage = Stage::new();
     let request = "req -x509 -newkey ed25519 -nodes -keyout ca.key -out ca.crt -subj /CN=etcd-ca";
     let made = Command::new("openssl").args(request.split(' ')).current_dir(stage.folder.path()).output();

@@ -83,19 +83,16 @@ fn a_judge_that_others_wrote_takes_the_example_by_the_schema_and_refuses_mistake
     let stage = Stage::new();
     let (code, schema, _) = stage.run(&["config", "schema"]);
     assert_eq!(code, 0);
+    let Some(python) = defib_harness::python_with("jsonschema, yaml") else { return };
     std::fs::write(stage.path("schema.json"), &schema).unwrap();
     let judged = |text: &str| {
         std::fs::write(stage.path("judged.yaml"), text).unwrap();
-        let mut python = Command::new("python3");
+        let mut python = Command::new(python);
         python.args(["-c", JUDGE]).arg(stage.path("schema.json")).arg(stage.path("judged.yaml"));
         said(python.output().unwrap())
     };
     let example = read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/defib.example.yaml"));
     let (code, mistakes, complained) = judged(&example);
-    if complained.contains("No module named") {
-        eprintln!("left out, for python3-jsonschema or python3-yaml is not installed (deploy/setup.sh judges does it)");
-        return;
-    }
     assert_eq!((code, mistakes.as_str()), (0, ""), "{complained}");
     for (from, to, place) in [
         ("\nmode: observe", "\nmode: atc", "$.mode"),

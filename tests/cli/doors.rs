@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::{DEFIB, Daemon, Stage, await_that, exchange, exchange_at, free_port, is_root, said};
+use super::{DEFIB, Daemon, Stage, await_that, exchange, exchange_at, has_root, reserve_port, said};
 
 /// A right-to-left override: it makes a terminal show what follows backwards.
 const TURNS: char = '\u{202e}';
@@ -33,8 +33,8 @@ fn programs_are_answered_at_once_whoever_else_is_connected() {
             let began = Instant::now();
             let answer = exchange(&stage, &format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"));
             assert!(answer.starts_with("HTTP/1.1 "), "{said:?} {path}: {answer}");
-            // A second where the machine is free; a place of the others' is free after five.
-            assert!(began.elapsed() < Duration::from_secs(3), "{said:?} {path}: {:?}", began.elapsed());
+            // The other connections time out after five seconds.
+            defib_harness::nightly_time_limit(began.elapsed(), Duration::from_secs(3));
         }
         drop(crowd);
     }
@@ -55,7 +55,7 @@ fn a_pause_finds_a_place_on_the_socket() {
     let began = Instant::now();
     let (code, _, complained) = stage.run(&["pause", "--reason", "racks", "--for", "1h"]);
     assert_eq!(code, 0, "{complained}");
-    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
+    defib_harness::nightly_time_limit(began.elapsed(), Duration::from_secs(4));
     drop(crowd);
 }
 
@@ -97,8 +97,7 @@ fn no_umask_opens_what_it_makes() {
 
 #[test]
 fn a_strangers_socket_is_refused_by_name() {
-    if !is_root() {
-        eprintln!("left out, for it needs root: a socket of another user");
+    if !has_root() {
         return;
     }
     let (stage, theirs) = (Stage::new(), Stage::new());
@@ -179,7 +178,7 @@ fn what_a_terminal_would_obey_reaches_no_reader() {
 
 #[test]
 fn an_incident_that_has_ended_has_an_address_with_the_report_of_the_command_line() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
+    let (folder, port) = (tempfile::tempdir().unwrap(), reserve_port());
     let kept = folder.path().join("kept");
     let mut command = Command::new(DEFIB);
     command.args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
@@ -207,7 +206,7 @@ fn an_incident_that_has_ended_has_an_address_with_the_report_of_the_command_line
 #[test]
 fn other_hosts_read_the_metrics_with_the_token_and_see_nothing_else() {
     let stage = Stage::new();
-    let port = free_port();
+    let port = reserve_port();
     std::fs::write(stage.path("token"), "one\n").unwrap();
     stage.configure(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, token-file: token }}\n"));
     let _daemon = stage.daemon();

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::{DEFIB, Daemon, Stage, await_that, is_root, read};
+use crate::{DEFIB, Daemon, Stage, await_that, has_root, read};
 
 /// What the daemon itself says of its journal.
 fn observes_only(stage: &Stage, why: &str) {
@@ -139,8 +139,7 @@ fn a_reload_and_a_restart_keep_what_binds_under_every_new_name() {
 
 #[test]
 fn a_volume_of_root_that_only_its_group_may_write_holds_a_journal() {
-    if !is_root() {
-        eprintln!("left out, for it needs root: a daemon of another user");
+    if !has_root() {
         return;
     }
     let (stage, nobody) = (Stage::new(), 65_534);

@@ -6,13 +6,13 @@ use std::process::Stdio;
 
 use serde_json::json;
 
-use super::{Daemon, Stage, await_that, exchange_at, free_port};
+use super::{Daemon, Stage, await_that, exchange_at, reserve_port};
 
 const KILL: &str = "Out of memory: Killed process 2735 (kube-apiserver) total-vm:3112352kB, anon-rss:1505564kB\n";
 
 /// Turns the receiver on, and returns its address. The talosconfig is missing, so Talos gives no kernel log.
 fn receives(stage: &Stage) -> String {
-    let listen = format!("127.0.0.1:{}", free_port());
+    let listen = format!("127.0.0.1:{}", reserve_port());
     stage.configure(&format!("    talos: {{ talosconfig: absent }}\nlogs: {{ listen: {listen} }}\n"));
     listen
 }

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use super::{Stage, await_that, exchange_at, free_port, read};
+use super::{Stage, await_that, exchange_at, read, reserve_port};
 
 /// The evidence of a finding, if the daemon has it open.
 fn finding(stage: &Stage, name: &str) -> Option<String> {
@@ -21,9 +21,9 @@ fn a_safety_net_that_does_not_work_is_shown_until_it_works() {
         params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
         std::fs::write(stage.path(name), params.self_signed(&key).unwrap().pem()).unwrap();
     }
-    std::fs::write(stage.path("url"), format!("http://127.0.0.1:{}/uuid", free_port())).unwrap();
+    std::fs::write(stage.path("url"), format!("http://127.0.0.1:{}/uuid", reserve_port())).unwrap();
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (taken, metrics) = (other.local_addr().unwrap(), format!("127.0.0.1:{}", free_port()));
+    let (taken, metrics) = (other.local_addr().unwrap(), format!("127.0.0.1:{}", reserve_port()));
     stage.configure(&format!(
         "    kubernetes: {{ ca: new, certificate: new, key: key }}\n    \
          lifeline: {{ listen: {taken}, kubeconfig: {{ file: gone/prod.kubeconfig }} }}\n\

@@ -25,7 +25,7 @@ use defib_engine::time::UnixMs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::{Daemon, Stage, await_that, free_port};
+use super::{Daemon, Stage, await_that, reserve_port};
 
 /// What somebody was sent.
 #[derive(Clone, Debug)]
@@ -360,8 +360,8 @@ fn systemd_hears_that_the_loop_lives_and_how_the_clusters_are() {
 }
 
 /// A real one, on a port of the loopback; it tells the inbox.
-fn alertmanager(folder: &Path, inbox: &Inbox) -> Option<(Daemon, u16)> {
-    let port = free_port();
+fn alertmanager(folder: &Path, inbox: &Inbox) -> (Daemon, u16) {
+    let port = reserve_port();
     let config = format!(
         "route: {{ receiver: inbox, group_by: [cluster], group_wait: 0s, group_interval: 1s }}\n\
          receivers: [{{ name: inbox, webhook_configs: [{{ url: 'http://127.0.0.1:{}/told' }}] }}]\n",
@@ -372,18 +372,18 @@ fn alertmanager(folder: &Path, inbox: &Inbox) -> Option<(Daemon, u16)> {
     command.arg(format!("--config.file={}", folder.join("alertmanager.yml").display()));
     command.arg(format!("--storage.path={}", folder.display())).arg("--cluster.listen-address=");
     command.arg(format!("--web.listen-address=127.0.0.1:{port}")).stdout(Stdio::null()).stderr(Stdio::null());
-    let daemon = Daemon(command.spawn().ok()?);
+    let daemon = Daemon(command.spawn().unwrap());
     await_that("Alertmanager listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
-    Some((daemon, port))
+    (daemon, port)
 }
 
 #[test]
 fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
-    let (folder, inbox) = (tempfile::tempdir().unwrap(), Inbox::new(200));
-    let Some((_alertmanager, port)) = alertmanager(folder.path(), &inbox) else {
-        eprintln!("left out, for prometheus-alertmanager is not installed (deploy/setup.sh does it)");
+    if !defib_harness::has_program("prometheus-alertmanager") {
         return;
-    };
+    }
+    let (folder, inbox) = (tempfile::tempdir().unwrap(), Inbox::new(200));
+    let (_alertmanager, port) = alertmanager(folder.path(), &inbox);
     let url = folder.path().join("url");
     std::fs::write(&url, format!("http://127.0.0.1:{port}/")).unwrap();
     let kind = Kind::Alertmanager;

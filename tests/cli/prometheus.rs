@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 
-use super::{DEFIB, Daemon, Stage, await_that, exchange_at, free_port, read};
+use super::{DEFIB, Daemon, Stage, await_that, exchange_at, read, reserve_port};
 
 /// What /metrics may have of one cluster of three nodes.
 const BYTES_MAX: usize = 10_000;
@@ -17,24 +17,24 @@ fn deployed(name: &str) -> String {
     format!("{}/deploy/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Runs promtool in the folder of the rules: all that it says, and whether it is content. None: it is not installed.
-fn promtool(arguments: &[&str], input: &str) -> Option<(bool, String)> {
+/// Runs promtool in the folder of the rules: all that it says, and whether it is content.
+fn promtool(arguments: &[&str], input: &str) -> (bool, String) {
     let mut command = Command::new("promtool");
     command.args(arguments).current_dir(deployed("prometheus"));
-    let Ok(mut child) = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn() else {
-        eprintln!("left out, for prometheus is not installed (deploy/setup.sh does it)");
-        return None;
-    };
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let ended = child.wait_with_output().unwrap();
     let said = [ended.stdout, ended.stderr].concat();
-    Some((ended.status.success(), String::from_utf8(said).unwrap()))
+    (ended.status.success(), String::from_utf8(said).unwrap())
 }
 
 #[test]
 fn promtool_finds_the_alert_rules_right_and_their_tests_pass() {
+    if !defib_harness::has_program("promtool") {
+        return;
+    }
     for arguments in [["check", "rules", "defib.rules.yaml"], ["test", "rules", "defib.rules.test.yaml"]] {
-        let Some((content, said)) = promtool(&arguments, "") else { return };
+        let (content, said) = promtool(&arguments, "");
         assert!(content && said.contains("SUCCESS"), "{arguments:?}: {said}");
     }
 }
@@ -48,7 +48,7 @@ struct Rehearsal {
 
 impl Rehearsal {
     fn of(story: &str) -> Rehearsal {
-        let port = free_port();
+        let port = reserve_port();
         let mut command = Command::new(DEFIB);
         command.args(["rehearse", story, "--speed", "40", "--keep", "--listen", &format!("127.0.0.1:{port}")]);
         let mut daemon = Daemon(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap());
@@ -70,7 +70,7 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(folder: &Path, scrapes: &str) -> Prometheus {
-        let port = free_port();
+        let port = reserve_port();
         let (rules, file) = (deployed("prometheus/defib.rules.yaml"), folder.join("prometheus.yml"));
         let global = "global: { scrape_interval: 250ms, evaluation_interval: 500ms }";
         std::fs::write(&file, format!("{global}\nrule_files: ['{rules}']\nscrape_configs:\n{scrapes}")).unwrap();
@@ -123,7 +123,10 @@ fn queries(board: &Value) -> Vec<(String, String)> {
 /// An outage, read over TLS and with a token, and a rehearsal.
 #[test]
 fn a_real_prometheus_alerts_of_an_outage_and_fills_the_dashboard() {
-    if promtool(&["--version"], "").is_none() {
+    if !defib_harness::has_program("prometheus")
+        || !defib_harness::has_program("promtool")
+        || !defib_harness::has_program("openssl")
+    {
         return;
     }
     let stage = Stage::in_an_outage();
@@ -132,7 +135,7 @@ fn a_real_prometheus_alerts_of_an_outage_and_fills_the_dashboard() {
     let made = Command::new("openssl").args(request.split_whitespace()).current_dir(stage.folder.path()).output();
     assert!(made.unwrap().status.success());
     std::fs::write(stage.path("token"), "a-token\n").unwrap();
-    let port = free_port();
+    let port = reserve_port();
     let files = "certificate: metrics.crt, key: metrics.key, token-file: token";
     stage.configure(&format!("metrics-listen: {{ address: 127.0.0.1:{port}, {files} }}\n"));
     let _daemon = stage.daemon();
@@ -183,7 +186,7 @@ fn a_real_prometheus_alerts_of_an_outage_and_fills_the_dashboard() {
     let bytes: usize =
         metrics.lines().filter(|line| line.contains("cluster=\"model\"")).map(|line| line.len() + 1).sum();
     assert!((1_000..BYTES_MAX).contains(&bytes), "{bytes} bytes of one cluster:\n{metrics}");
-    let (content, said) = promtool(&["check", "metrics"], metrics).unwrap();
+    let (content, said) = promtool(&["check", "metrics"], metrics);
     assert!(content, "{said}");
 }
 

@@ -167,7 +167,7 @@ fn what_can_be_rehearsed_is_said_to_be_a_model() {
 fn a_rehearsal_that_goes_on_answers_as_a_daemon_does_and_says_that_it_is_a_model() {
     let folder = tempfile::tempdir().unwrap();
     let journal = folder.path().join("rehearsed");
-    let free = format!("127.0.0.1:{}", crate::free_port());
+    let free = format!("127.0.0.1:{}", crate::reserve_port());
     let mut child = Command::new(DEFIB)
         .args(["rehearse", "vip-lost", "--speed", "max", "--keep", "--listen", &free, "--journal"])
         .arg(&journal)
@@ -351,7 +351,7 @@ fn every_story_is_rehearsed_to_its_end_and_what_a_playbook_cures_is_cured_by_it(
 
 #[test]
 fn an_open_page_follows_an_outage() {
-    let free = format!("127.0.0.1:{}", crate::free_port());
+    let free = format!("127.0.0.1:{}", crate::reserve_port());
     // Forty virtual seconds pass in a real one: from beat to beat more changes than in an outage.
     let mut command = Command::new(DEFIB);
     command.args(["rehearse", "incident-b", "--speed", "40", "--listen", &free]);

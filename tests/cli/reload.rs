@@ -20,7 +20,7 @@ fn edit(stage: &Stage, from: &str, to: &str) {
 /// A cluster whose only API server has a closed port, where a kubelet was restarted a moment ago.
 fn stage() -> Stage {
     let stage = Stage::new();
-    let closed = crate::free_port();
+    let closed = crate::reserve_port();
     let text = read(&stage.path("defib.yaml"));
     let port = text.split_once("apiserver: ").unwrap().1.split_once(',').unwrap().0;
     edit(&stage, &format!("apiserver: {port}"), &format!("apiserver: {closed}"));
@@ -157,6 +157,9 @@ fn without_a_daemon_nothing_is_reloaded() {
 
 #[test]
 fn a_daemon_ends_with_its_terminal() {
+    if !defib_harness::has_program("script") {
+        return;
+    }
     let stage = Stage::new();
     let run = format!("exec {DEFIB} --config {} run", stage.path("defib.yaml").display());
     // Whoever runs the tests may have left that signal out.

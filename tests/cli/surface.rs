@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::{DEFIB, Daemon, free_port, read};
+use super::{DEFIB, Daemon, read, reserve_port};
 
 type Facts = BTreeSet<String>;
 
@@ -34,10 +34,13 @@ const TYPED: [&str; 8] = [
 ];
 /// Where the figures of a sentence are.
 const SENTENCES: [&str; 3] = ["passed[].figures", "holds[].figures", "reason.figures"];
-/// A key may be there only at some moment, so a rehearsal that lacks a released one is played again.
-const PLAYS_MAX: usize = 3;
-/// A story takes about ten seconds, and many times that while the tests on the lab need the processors.
-const STORY_WITHIN: Duration = Duration::from_secs(600);
+/// Some keys exist only at some moments. A new surface has only the keys that this many fast plays all show.
+const SAVED_PLAYS: usize = 3;
+const SAVED_SPEED: &str = "200";
+/// The check plays each story once, and so much slower that it sees every such moment.
+const CHECKED_SPEED: &str = "48";
+/// A story takes less than a minute.
+const STORY_WITHIN: Duration = Duration::from_secs(300);
 /// Questions without a pause would slow the story down.
 const ASKED_EVERY: Duration = Duration::from_millis(200);
 
@@ -116,11 +119,11 @@ impl Program {
     }
 
     /// Plays a rehearsal, and asks its daemon in every way until it ends.
-    fn plays(&self, story: &[&str]) -> Facts {
-        let (port, journal) = (free_port(), tempfile::tempdir_in(self.folder.path()).unwrap());
+    fn plays(&self, story: &[&str], speed: &str) -> Facts {
+        let (port, journal) = (reserve_port(), tempfile::tempdir_in(self.folder.path()).unwrap());
         let (listen, kept) = (format!("127.0.0.1:{port}"), journal.path().join("kept"));
         let mut command = self.command(&["rehearse"]);
-        command.args(story).args(["--output", "json", "--listen", &listen, "--journal"]).arg(&kept);
+        command.args(story).args(["--speed", speed, "--output", "json", "--listen", &listen, "--journal"]).arg(&kept);
         let mut child = Daemon(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
         let mut told = child.0.stdout.take().unwrap();
         let telling = std::thread::spawn(move || {
@@ -156,7 +159,7 @@ impl Program {
         let own = rcgen::generate_simple_self_signed(["surface".to_owned()]).unwrap();
         std::fs::write(folder.path().join("own.crt"), own.cert.pem()).unwrap();
         std::fs::write(folder.path().join("own.key"), own.signing_key.serialize_pem()).unwrap();
-        let [listen, lifeline, apiserver, etcd, talos] = [(); 5].map(|()| free_port());
+        let [listen, lifeline, apiserver, etcd, talos] = [(); 5].map(|()| reserve_port());
         let credential = "{ ca: own.crt, certificate: own.crt, key: own.key }";
         let text = format!(
             "listen: 127.0.0.1:{listen}\nclusters:\n  - name: prod\n    nodes: [{{ name: cp1, address: 127.0.0.1 }}]\n    \
@@ -180,9 +183,9 @@ impl Program {
     }
 
     /// All of it, one beside the other: they mostly wait.
-    fn played(&self) -> Facts {
+    fn played(&self, speed: &str) -> Facts {
         std::thread::scope(|scope| {
-            let plays = STORIES.map(|story| scope.spawn(move || self.plays(story)));
+            let plays = STORIES.map(|story| scope.spawn(move || self.plays(story, speed)));
             let watches = scope.spawn(|| self.watches());
             plays.into_iter().chain([watches]).flat_map(|one| one.join().unwrap()).collect()
         })
@@ -286,7 +289,7 @@ fn what_was_released_is_still_there() {
     if let Some((program, to)) = std::env::var_os("SURFACE_OF").zip(std::env::var_os("SURFACE_TO")) {
         let program = Program::new(program.as_ref());
         // What is there in every play alone, so that the test does not depend on a moment.
-        let plays = (0..PLAYS_MAX).map(|_| program.played()).reduce(|all, one| &all & &one).unwrap();
+        let plays = (0..SAVED_PLAYS).map(|_| program.played(SAVED_SPEED)).reduce(|all, one| &all & &one).unwrap();
         let facts: String = (&program.lasting() | &plays).iter().map(|fact| format!("{fact}\n")).collect();
         return std::fs::write(to, facts).unwrap();
     }
@@ -296,13 +299,7 @@ fn what_was_released_is_still_there() {
     assert!(released.len() > 1_000, "only {} facts are known of what was released", released.len());
     assert!(corrected.is_subset(&released), "never released: {:#?}", &corrected - &released);
     let program = Program::new(DEFIB.as_ref());
-    let mut facts = program.lasting();
-    let gone = |facts: &Facts| &(&released - &corrected) - facts;
-    for _ in 0..PLAYS_MAX {
-        facts.extend(program.played());
-        if gone(&facts).is_empty() {
-            return;
-        }
-    }
-    panic!("released, and gone now (a corrected fault is listed in tests/older/corrected.txt): {:#?}", gone(&facts));
+    let facts = &program.lasting() | &program.played(CHECKED_SPEED);
+    let gone = &(&released - &corrected) - &facts;
+    assert!(gone.is_empty(), "released, and gone now (tests/older/corrected.txt lists corrected faults): {gone:#?}");
 }

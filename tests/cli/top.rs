@@ -80,6 +80,9 @@ impl Pty<'_> {
 
 #[test]
 fn top_follows_a_daemon_through_its_end_and_its_return_and_gives_the_terminal_back() {
+    if !defib_harness::has_program("script") {
+        return;
+    }
     let stage = Stage::in_an_outage();
     let mut pty = Pty::open(&stage, "");
     pty.awaits("defib does not run");
@@ -101,6 +104,9 @@ fn top_follows_a_daemon_through_its_end_and_its_return_and_gives_the_terminal_ba
 
 #[test]
 fn top_gives_the_terminal_back_after_ctrl_c_and_signals_and_heeds_no_color() {
+    if !defib_harness::has_program("script") {
+        return;
+    }
     let stage = Stage::in_an_outage();
     let _daemon = stage.daemon();
     for signal in [None, Some(Signal::SIGTERM), Some(Signal::SIGQUIT)] {

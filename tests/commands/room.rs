@@ -35,7 +35,7 @@ impl Room {
             std::fs::copy(shipped, room.0.path().join("files").join(name)).unwrap();
         }
         let (code, said) = room.enter("keep", &["bash", "-euc", include_str!("furnish.sh")], None);
-        assert_eq!(code, 0, "this test needs root: {said}");
+        assert_eq!(code, 0, "{said}");
         room
     }
 

@@ -16,8 +16,6 @@ use crate::support::Stage;
 const PROGRAMS: &str = "chromium-headless-shell chromium google-chrome";
 /// For one answer of the browser; generous, for a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
-/// So often is it started.
-const STARTS: usize = 3;
 
 pub(crate) struct Browser {
     child: Child,
@@ -31,10 +29,10 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Opens a page of this size. Now and then Chromium ends as it starts; what it says then is in the test's output.
+    /// Opens a page of this size. What Chromium prints is in the test's output.
     pub(crate) fn open(stage: &Stage, width: u32, height: u32) -> Browser {
-        let started = (0..STARTS).find_map(|_| Browser::start(stage));
-        let (mut browser, target) = started.expect("Chromium goes on running after it has started");
+        let mut browser = Browser::start(stage);
+        let target = browser.ask("Target.createTarget", json!({"url": "about:blank"}));
         let session = browser.ask("Target.attachToTarget", json!({"targetId": target["targetId"], "flatten": true}));
         browser.session = session["sessionId"].as_str().map(str::to_owned);
         for domain in ["Page.enable", "Runtime.enable", "Log.enable"] {
@@ -44,8 +42,7 @@ impl Browser {
         browser
     }
 
-    /// The program with an empty page; none where it ended before it had one.
-    fn start(stage: &Stage) -> Option<(Browser, Value)> {
+    fn start(stage: &Stage) -> Browser {
         let profile = tempfile::tempdir().unwrap();
         let line = format!(
             "for program in {PROGRAMS}; do command -v $program > /dev/null && exec $program --headless --no-sandbox \
@@ -71,10 +68,7 @@ impl Browser {
                 bytes.clear();
             }
         });
-        let mut browser =
-            Browser { child, to, from, last: 0, session: None, complaints: Vec::new(), _profile: profile };
-        let target = browser.answer("Target.createTarget", json!({"url": "about:blank"})).ok()?;
-        Some((browser, target))
+        Browser { child, to, from, last: 0, session: None, complaints: Vec::new(), _profile: profile }
     }
 
     /// Runs a method of the protocol and gives its result.

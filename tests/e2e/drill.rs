@@ -2,14 +2,22 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
+use defib_harness::nightly_time_limit;
 use defib_lab::layout::NAMED;
 
 use crate::support::Stage;
 
-/// Issue-level goals, with room for a machine that does other things beside.
-const READY_WITHIN_MS: i64 = 15_000;
-const RESTORED_WITHIN_MS: i64 = 40_000;
+/// The goals for an otherwise idle machine. In every run, the lab's verdict demands a recovery long before the cluster
+/// would have recovered by itself.
+const READY_WITHIN: Duration = Duration::from_secs(15);
+const RESTORED_WITHIN: Duration = Duration::from_secs(40);
+
+/// A time of the verdict, which must be there.
+fn time(verdict: &serde_json::Value, key: &str) -> Duration {
+    Duration::from_millis(verdict[key].as_u64().unwrap_or_else(|| panic!("no {key}: {verdict:#}")))
+}
 
 pub(crate) fn back_off(_: &Stage) {
     let folder = tempfile::tempdir().unwrap();
@@ -23,8 +31,8 @@ pub(crate) fn back_off(_: &Stage) {
     let (action, node) = (&actions[0]["action"], &actions[0]["node"]);
     assert!(action == "restart-service kubelet" || action == "ServiceRestart kubelet", "{verdict:#}");
     assert!(node == "cp1" || node == "cp2", "{verdict:#}");
-    assert!(verdict["api_ready_ms"].as_i64().is_some_and(|ms| ms <= READY_WITHIN_MS), "{verdict:#}");
-    assert!(verdict["restored_ms"].as_i64().is_some_and(|ms| ms <= RESTORED_WITHIN_MS), "{verdict:#}");
+    nightly_time_limit(time(&verdict, "api_ready_ms"), READY_WITHIN);
+    nightly_time_limit(time(&verdict, "restored_ms"), RESTORED_WITHIN);
     replayed(&kept.join("drill-journal/recordings"), action);
 }
 
@@ -70,7 +78,7 @@ pub(crate) fn host_starved(_: &Stage) {
     let actions = verdict["actions"].as_array().unwrap();
     let shares: Vec<_> = actions.iter().map(|one| (one["node"].as_str(), one["action"].as_str())).collect();
     assert_eq!(shares, ["cp1", "cp2", "cp3"].map(|node| (Some(node), Some("prioritise-vm"))), "{verdict:#}");
-    assert!(verdict["restored_ms"].as_i64().is_some_and(|ms| ms <= RESTORED_WITHIN_MS), "{verdict:#}");
+    nightly_time_limit(time(&verdict, "restored_ms"), RESTORED_WITHIN);
 }
 
 /// The whole outage of 2026-02: the shares, a kubelet in back-off, and the machine that froze.
@@ -78,7 +86,7 @@ pub(crate) fn incident_a(_: &Stage) {
     let (verdict, story) = played("incident-a", &[]);
     assert!(verdict["ok"] == true, "{verdict:#}\n{story}");
     assert_eq!(verdict["violations"], serde_json::json!([]), "{verdict:#}");
-    assert!(verdict["api_ready_ms"].as_i64().is_some_and(|ms| ms <= READY_WITHIN_MS), "{verdict:#}");
+    nightly_time_limit(time(&verdict, "api_ready_ms"), READY_WITHIN);
 }
 
 /// The outage of 2025-04: the kernel kills an API server and a worker's kubelet, nodes flap, and more memory ends it.

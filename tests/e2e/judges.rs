@@ -144,7 +144,7 @@ fn a_reboot_is_one(stage: &Stage) {
 
 fn talosctl(stage: &Stage, arguments: &[&str]) -> Output {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
-    // `make test` has built it; a person may run these tests alone.
+    // `make test-lab` has built it; a person may run these tests alone.
     let program = PROGRAM.get_or_init(|| provide_judges(&|line| eprintln!("lab: {line}")).unwrap().remove(0).path);
     let mut command = stage.lab.command_in_ops(program).unwrap();
     command.args(arguments).stdin(Stdio::null()).output().unwrap()

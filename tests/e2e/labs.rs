@@ -4,16 +4,16 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Instant;
 
+use defib_harness::{Outcome, TestResult};
 use defib_lab::layout::NAMED;
 use libtest_mimic::Failed;
 
 use crate::{CASE, teardown};
 
-/// The free ones, and how many seconds each case took.
+/// The labs that no case uses at the moment.
 #[derive(Clone, Default)]
 pub(crate) struct Labs {
     free: Arc<Mutex<Vec<Rig>>>,
-    took: Arc<Mutex<Vec<(u64, &'static str)>>>,
     /// Shared by those who play; one who needs quiet has it alone.
     quiet: Arc<RwLock<()>>,
 }
@@ -108,13 +108,15 @@ impl Labs {
         Labs { free: Arc::new(Mutex::new(rigs)), ..Labs::default() }
     }
 
-    /// Plays a case on a free lab, which is healed before unless it is whole.
+    /// Plays a case on a free lab, which is healed before unless it is whole. Prints the result at once.
     pub(crate) fn play(&self, case: &'static str, manner: Manner) -> Result<(), Failed> {
         let alone = (manner == Manner::NeedsQuiet).then(|| self.quiet.write().unwrap());
         let _together = alone.is_none().then(|| self.quiet.read().unwrap());
         let mut rig = self.take(manner.needs());
         let began = Instant::now();
-        let ready = rig.make_whole(manner.needs());
+        // An idle lab uses CPU time, too.
+        let others_are_down = if alone.is_some() { self.take_down_free_labs() } else { Ok(()) };
+        let ready = others_are_down.and_then(|()| rig.make_whole(manner.needs()));
         if ready.is_ok() {
             rig.is = Is::Used;
         }
@@ -123,8 +125,14 @@ impl Labs {
             rig.is = Is::Whole;
         }
         locked(&self.free).push(rig);
-        locked(&self.took).push((began.elapsed().as_secs(), case));
-        played
+        let outcome = match &played {
+            Ok(()) => Outcome::Passed,
+            Err(failed) => Outcome::Failed(failed.message().unwrap_or_default().to_owned()),
+        };
+        let result = TestResult { name: case.to_owned(), outcome, duration: began.elapsed() };
+        println!("{result}");
+        result.report()?;
+        played.map_err(|_| "its output is above".into())
     }
 
     /// A free one, if possible one that was raised as is wanted: another would be raised anew.
@@ -135,19 +143,15 @@ impl Labs {
         free.remove(fits.unwrap_or(last))
     }
 
-    /// Takes down those that were raised here, and says how long the cases took. Gives what is left of the labs.
-    pub(crate) fn lower(&self) -> Vec<String> {
-        let mut took = std::mem::take(&mut *locked(&self.took));
-        took.sort_unstable_by(|a, b| b.cmp(a));
-        for (seconds, case) in took {
-            println!("{seconds:>5} s  {case}");
-        }
+    /// Takes down the free labs that were raised here. Fails if one leaves anything behind.
+    pub(crate) fn take_down_free_labs(&self) -> Result<(), Failed> {
         let mut left = Vec::new();
-        for rig in locked(&self.free).drain(..).filter(|rig| rig.is != Is::Unknown && !rig.theirs) {
+        for rig in locked(&self.free).iter_mut().filter(|rig| rig.is != Is::Unknown && !rig.theirs) {
             left.extend(rig.lab(&["down"]).err().map(|error| format!("{error:?}")));
             left.extend(teardown::remains(&rig.name));
+            rig.is = Is::Unknown;
         }
-        left
+        if left.is_empty() { Ok(()) } else { Err(format!("the labs left this behind: {left:#?}").into()) }
     }
 }
 

@@ -1,8 +1,7 @@
 //! End to end: defib against a control plane of real parts. Two labs serve every test; each is raised before its first,
 //! healed after each that broke something, and taken down after the last. No test needs another one before it.
 //!
-//! It needs root. Without it these tests fail, unless `DEFIB_WITHOUT_LAB=1` leaves them out, and then they say how
-//! many.
+//! `make test-lab` runs these tests. They need root: without it they are skipped, or fail if `CI` is set.
 
 #![expect(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test says what went wrong by panicking")]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a lab takes a while to come up, and a person waits")]
@@ -64,6 +63,7 @@ const QUIET: &[Case] = &[
 /// The lab is healed before each. The order only saves time: the longest come first, and a person's reboot late, for a
 /// guard lets no machine be rebooted within five minutes after another has booted, as the lab's do when it is raised.
 const CASES: &[Case] = &[
+    ("drill::back_off", drill::back_off),
     ("drill::lost_caller", drill::lost_caller),
     ("workers::half_of_two_hundred_are_lost", workers::half_of_two_hundred),
     ("replace::a_corrupt_member_joins_anew_by_a_persons_word", replace::joins_anew),
@@ -98,11 +98,9 @@ const CASES: &[Case] = &[
     ("teardown::an_up_that_was_killed_is_cleared_away", teardown::killed_up),
 ];
 
-/// What is judged to the second, or takes the processors itself: no other case is played meanwhile. They come last,
-/// when the tests beside the lab have mostly ended.
+/// What is judged to the second, or takes the processors itself: no other case is played meanwhile.
 const ALONE: &[Case] = &[
     ("drill::vip_lost", drill::vip_lost),
-    ("drill::back_off", drill::back_off),
     ("drill::host_starved", drill::host_starved),
     ("drill::incident_a", drill::incident_a),
     ("drill::incident_b", drill::incident_b),
@@ -140,11 +138,9 @@ fn main() {
         return case(&Stage { lab: Lab::attach().expect("its lab is up") });
     }
     let mut arguments = Arguments::from_args();
-    if std::env::var("DEFIB_WITHOUT_LAB").is_ok_and(|value| value == "1") {
-        eprintln!("left out: {} tests that need the lab (DEFIB_WITHOUT_LAB=1)", cases().count());
-        libtest_mimic::run(&arguments, Vec::new()).exit();
-    }
-    let threads = arguments.test_threads.unwrap_or(LABS).clamp(1, LABS);
+    let is_skipped = !arguments.list && !defib_harness::has_root();
+    let labs_max = if defib_harness::checks_time_limits() { 1 } else { LABS };
+    let threads = arguments.test_threads.unwrap_or(LABS).clamp(1, labs_max);
     arguments.test_threads = Some(threads);
     let labs = Labs::new(threads);
     let trials = [
@@ -160,10 +156,9 @@ fn main() {
     let trials = trials.into_iter().flat_map(|(cases, manner)| cases.iter().map(move |(name, _)| (*name, manner)));
     let trials = trials.map(|(name, manner)| {
         let labs = labs.clone();
-        Trial::test(name, move || labs.play(name, manner)).with_ignored_flag(NIGHTLY.contains(&name))
+        Trial::test(name, move || labs.play(name, manner)).with_ignored_flag(is_skipped || NIGHTLY.contains(&name))
     });
     let conclusion = libtest_mimic::run(&arguments, trials.collect());
-    let left = labs.lower();
-    assert!(left.is_empty(), "the labs left this behind: {left:#?}");
+    labs.take_down_free_labs().unwrap();
     conclusion.exit();
 }

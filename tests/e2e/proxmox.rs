@@ -23,7 +23,7 @@ type Call<'a> = (&'a str, String, Value);
 
 fn ask(stage: &Stage, calls: &[Call<'_>]) -> Vec<Value> {
     static JUDGES: OnceLock<Vec<Program>> = OnceLock::new();
-    // `make test` has fetched them; a person may run these tests alone.
+    // `make test-lab` has fetched them; a person may run these tests alone.
     let judges = JUDGES.get_or_init(|| provide_proxmox_judges(&|line| eprintln!("lab: {line}")).unwrap());
     let tokens: Value = TOKENS.into_iter().map(|(name, secret, _)| (name.to_owned(), json!(secret))).collect();
     let calls = calls.iter().map(|(method, path, parameters)| {

@@ -115,7 +115,7 @@ impl Server {
     pub(crate) async fn tcp<F: Future<Output = ()> + Send>(
         serve: impl Fn(TcpStream) -> F + Send + Sync + 'static,
     ) -> Server {
-        let listener = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
+        let listener = TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {

@@ -17,20 +17,13 @@ use super::*;
 /// Much longer than anything here takes. No test measures it.
 const SOON: Duration = Duration::from_secs(20);
 
-/// A port that is free at all these addresses, and the listeners that use it.
+/// A reserved port, and a listener on it at each of these addresses.
 async fn listeners(addresses: &[[u8; 4]]) -> (u16, Vec<TcpListener>) {
-    'again: loop {
-        let first = TcpListener::bind(SocketAddr::from((addresses[0], 0))).await.unwrap();
-        let port = first.local_addr().unwrap().port();
-        let mut all = vec![first];
-        for &address in &addresses[1..] {
-            match TcpListener::bind(SocketAddr::from((address, port))).await {
-                Ok(listener) => all.push(listener),
-                Err(_) => continue 'again,
-            }
-        }
-        return (port, all);
+    let (port, mut all) = (defib_harness::reserve_port(), Vec::new());
+    for &address in addresses {
+        all.push(TcpListener::bind(SocketAddr::from((address, port))).await.unwrap());
     }
+    (port, all)
 }
 
 /// Nodes `n1`, `n2`, … with their listeners, and an API fallback in front of them.

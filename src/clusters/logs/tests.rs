@@ -76,7 +76,7 @@ struct Stage {
 
 impl Stage {
     fn new(bytes_max: u64) -> Stage {
-        let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let free = defib_harness::reserve_address();
         let stage = Stage::at(free, bytes_max);
         await_that("it listens", || stage.folder.received_since().unwrap().is_some());
         stage

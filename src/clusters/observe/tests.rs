@@ -211,11 +211,15 @@ async fn a_silent_target_delays_no_other_and_a_wish_is_asked_at_once() {
     // The probe comes on schedule, within a fifth of its 5 s. The unanswered ones have not ended by then.
     let first = running.next(ProbeKind::Canary).await;
     assert_eq!(first.seen, Seen::Healthy(Facts::Canary));
-    for _ in 0..3 {
+    // The schedule alone gives at most one answer in every 4 s, so more answers prove that wishes are asked.
+    let (began, mut answers) = (Instant::now(), 0);
+    while answers < 3 + began.elapsed().as_secs() / 4 {
+        assert!(answers < 10, "the answers come only on schedule");
         let wished = Instant::now();
         running.wishes.send((target.clone(), ProbeKind::Canary)).await.unwrap();
         running.next(ProbeKind::Canary).await;
-        assert!(wished.elapsed() < Duration::from_secs(1));
+        defib_harness::nightly_time_limit(wished.elapsed(), Duration::from_secs(1));
+        answers += 1;
     }
 }
 
@@ -235,7 +239,7 @@ async fn a_wish_for_what_is_under_way_is_asked_right_after() {
     let first = running.next(kind).await;
     let second = running.next(kind).await;
     assert!(first.sent < wished && second.sent >= wished, "{first:?} {second:?}");
-    assert!(second.sent.since(first.at) < Duration::from_millis(500));
+    defib_harness::nightly_time_limit(second.sent.since(first.at), Duration::from_millis(500));
 }
 
 #[tokio::test]

@@ -43,6 +43,9 @@ mod tests {
 
     #[test]
     fn the_body_is_signed_as_openssl_signs_it() {
+        if !defib_harness::has_program("openssl") {
+            return;
+        }
         let notice = Notice { key: "prod/I-1/5".to_owned(), cluster: "prod".to_owned(), ..Notice::default() };
         let Post { headers, body, .. } = post(&notice, true, None, Some("secret"));
         let folder = tempfile::tempdir().unwrap();

@@ -51,7 +51,7 @@ fn tls_text(trouble: Trouble) -> String {
 #[tokio::test]
 async fn a_closed_port_is_refused() {
     let bench = Bench::new();
-    let address = std::net::TcpListener::bind((LOOPBACK, 0)).unwrap().local_addr().unwrap();
+    let address = defib_harness::reserve_address();
     assert_eq!(bench.member(address).status(DEADLINE).await, Err(Failure::Refused.into()));
 }
 
@@ -112,7 +112,7 @@ async fn endless_bytes_end_at_the_deadline_or_before() {
     .await;
     let begun = Instant::now();
     assert!(bench.member(server.address).status(DEADLINE).await.is_err());
-    assert!(begun.elapsed() < DEADLINE + Duration::from_millis(400));
+    defib_harness::nightly_time_limit(begun.elapsed(), DEADLINE + Duration::from_millis(400));
 }
 
 #[tokio::test]
@@ -216,7 +216,7 @@ async fn all_who_want_a_connection_share_one_dial_which_outlives_the_first() {
 #[tokio::test]
 async fn silence_on_a_held_connection_does_not_hide_that_nobody_listens() {
     let bench = Bench::new();
-    let listener = tokio::net::TcpListener::bind((LOOPBACK, 0)).await.unwrap();
+    let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
     let address = listener.local_addr().unwrap();
     let acceptor = bench.acceptor();
     let serve = tokio::spawn(async move {

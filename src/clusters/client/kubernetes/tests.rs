@@ -23,6 +23,8 @@ use crate::observe::poll;
 
 const SHORT: Duration = Duration::from_millis(300);
 const LONG: Duration = Duration::from_secs(5);
+/// A probe with this deadline must end early, or its test never ends.
+const NEVER: Duration = Duration::from_secs(24 * 3_600);
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
 
 /// A CA, and a credential of ours from this CA on disk.
@@ -93,7 +95,7 @@ fn local() -> CertificateParams {
 }
 
 pub(crate) async fn listen() -> (TcpListener, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
     let address = listener.local_addr().unwrap();
     (listener, address)
 }
@@ -218,7 +220,7 @@ async fn a_slow_drip_ends_at_the_deadline() {
         let began = Instant::now();
         let failure = failure(&world.client(address), within).await;
         if failure == Failure::Timeout(Stage::Response) {
-            return assert!(began.elapsed() < within * 3);
+            return defib_harness::nightly_time_limit(began.elapsed(), within * 3);
         }
         // On a busy machine the answer may take as long as a short deadline.
         assert!(within < LONG, "{failure:?}");
@@ -442,10 +444,10 @@ async fn a_vip_that_is_lost_while_its_answer_is_waited_for_is_told_before_the_wa
         while stream.read_u8().await.is_ok() {}
     });
     let began = Instant::now();
-    let deadlines = Deadlines { sign: LONG, whole: LONG * 10 };
+    let deadlines = Deadlines { sign: LONG, whole: NEVER };
     let seen = poll::vip::poll(&world.client(address), ProbeKind::Vip, deadlines).await;
     assert_eq!(seen, Seen::Unhealthy(Failure::Refused));
-    assert!(began.elapsed() < LONG * 5);
+    defib_harness::nightly_time_limit(began.elapsed(), LONG * 5);
 }
 
 /// A client, and how often it reported a disconnect.
@@ -536,11 +538,11 @@ async fn one_that_waits_for_its_store_lives_and_one_that_is_silent_is_told_by_it
     }
 
     let (address, _) = world.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
-    let deadlines = Deadlines { sign: Duration::from_millis(600), whole: LONG };
+    let deadlines = Deadlines { sign: Duration::from_millis(600), whole: NEVER };
     let began = Instant::now();
     let seen = poll::apiserver::poll(&world.client(address), ProbeKind::Apiserver, deadlines).await;
     assert_eq!(seen, Seen::Unhealthy(Failure::Timeout(Stage::Response)));
-    assert!(began.elapsed() < LONG / 2);
+    defib_harness::nightly_time_limit(began.elapsed(), LONG / 2);
 }
 
 /// Answers `/livez` once among all its connections, and nothing later.
@@ -559,10 +561,10 @@ async fn one_that_falls_silent_while_its_store_is_waited_for_is_told_before_the_
     let sign = Duration::from_millis(600);
     let (address, _) = world.serve(lives_once).await;
     let began = Instant::now();
-    let deadlines = Deadlines { sign, whole: LONG * 10 };
+    let deadlines = Deadlines { sign, whole: NEVER };
     let seen = poll::apiserver::poll(&world.client(address), ProbeKind::Apiserver, deadlines).await;
     assert_eq!(seen, Seen::Unhealthy(Failure::Timeout(Stage::Response)));
-    assert!(began.elapsed() < LONG * 5);
+    defib_harness::nightly_time_limit(began.elapsed(), LONG * 5);
 
     let (address, _) = world.serve(lives_on).await;
     let deadlines = Deadlines { sign, whole: sign * 5 };

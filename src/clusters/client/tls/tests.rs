@@ -114,6 +114,9 @@ impl Bench {
 
 #[test]
 fn every_key_that_openssl_writes_is_used_or_refused_for_what_it_is() {
+    if !defib_harness::has_program("openssl") {
+        return;
+    }
     let bench = Bench(tempfile::tempdir().unwrap());
     for (line, label) in [
         ("genpkey -algorithm ed25519 -out KEY", "PRIVATE KEY"),
@@ -144,6 +147,9 @@ fn every_key_that_openssl_writes_is_used_or_refused_for_what_it_is() {
 
 #[test]
 fn what_belongs_together_is_found_among_all_that_a_file_holds() {
+    if !defib_harness::has_program("openssl") {
+        return;
+    }
     let bench = Bench(tempfile::tempdir().unwrap());
     let authority = Authority::new();
     let (certificate, key) = authority.issue(LOOPBACK, 2100);
@@ -166,6 +172,9 @@ fn what_belongs_together_is_found_among_all_that_a_file_holds() {
 /// openssl makes an X.509 certificate of version 1 if no extension is requested.
 #[test]
 fn a_certificate_without_extensions_serves() {
+    if !defib_harness::has_program("openssl") {
+        return;
+    }
     let bench = Bench(tempfile::tempdir().unwrap());
     bench.openssl("genpkey -algorithm ed25519 -out own.key");
     let own = bench.credential("own.key");

@@ -23,7 +23,7 @@ mod tests {
 
     #[tokio::test]
     async fn connected_and_refused_are_both_an_answer() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let healthy = Seen::Healthy(Facts::Canary);
         assert_eq!(poll(&address, ProbeKind::Canary, Duration::from_secs(1)).await, healthy);

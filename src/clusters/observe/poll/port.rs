@@ -27,7 +27,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_open_port_tells_that_somebody_listens_and_a_closed_one_that_nobody_does() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let poll = || poll(&address, ProbeKind::Apiserver, Duration::from_secs(1));
         assert_eq!(poll().await, Seen::Unknown(Why::NoCredential));

@@ -89,7 +89,7 @@ async fn no_receiver_holds_us_up_and_none_learns_or_shows_a_secret() {
         });
     }
     for (manner, expected, told, took) in tried.join_all().await {
-        assert!(took < http::WITHIN + Duration::from_secs(5), "{manner:?}: {took:?}");
+        defib_harness::nightly_time_limit(took, http::WITHIN + Duration::from_secs(5));
         assert_eq!(told.is_ok(), expected.is_none(), "{manner:?}: {told:?}");
         let said = told.as_ref().map_or_else(ToString::to_string, Clone::clone);
         assert!(said.contains(expected.unwrap_or_default()), "{manner:?}: {said}");

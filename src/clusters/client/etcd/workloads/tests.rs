@@ -127,7 +127,7 @@ impl Stage {
         })
         .await;
         let credential = Arc::new(Kept::new(Files::new(&authority.credential(folder.path()))));
-        let closed = std::net::TcpListener::bind((LOOPBACK, 0)).unwrap().local_addr().unwrap();
+        let closed = defib_harness::reserve_address();
         let addresses = std::iter::repeat_n(closed, dead).chain([server.address]);
         let members = addresses.map(|address| Arc::new(Member::new(Arc::clone(&credential), address))).collect();
         Stage { inventory: Inventory::new(members), store, began: Instant::now(), _server: server, _folder: folder }

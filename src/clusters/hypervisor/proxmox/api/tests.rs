@@ -317,7 +317,7 @@ impl Pve {
         answer: impl Fn(&str) -> Option<String> + Send + Sync + 'static,
     ) -> Pve {
         let asked = Arc::new(Mutex::new(Vec::new()));
-        let listener = TcpListener::bind((at, 0)).await.unwrap();
+        let listener = TcpListener::bind((at, defib_harness::reserve_port())).await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(serve(listener, serving(pair), Arc::new(answer), Arc::clone(&asked)));
         Pve { authority, folder: tempfile::tempdir().unwrap(), address, asked }
@@ -466,7 +466,7 @@ async fn only_a_certificate_that_is_trusted_is_told_the_token() {
 
 #[tokio::test]
 async fn the_next_endpoint_is_asked_where_one_is_silent_and_the_good_one_first_from_then_on() {
-    let closed = TcpListener::bind((LOOPBACK, 0)).await.unwrap().local_addr().unwrap();
+    let closed = defib_harness::reserve_address();
     let silence = refusal("9/error_595_host_down.json");
     let cut_off = Pve::new(move |_| Some(silence.clone())).await;
     let good = Pve::new(|_| Some(well(r#"{"release":"9.2"}"#))).await;
@@ -509,7 +509,7 @@ async fn whoever_is_the_host_in_question_is_asked_last() {
 
 #[tokio::test]
 async fn whoever_was_silent_a_moment_ago_is_asked_last_of_all() {
-    let closed = TcpListener::bind((LOOPBACK, 0)).await.unwrap().local_addr().unwrap();
+    let closed = defib_harness::reserve_address();
     let member = r#"[{"type":"node","name":"pve1","online":1,"local":1}]"#;
     let good = Pve::new(move |_| Some(well(member))).await;
     let mut config = good.config();

@@ -1,0 +1,13 @@
+//! What the tests of all crates share: reserved ports, skipping with a reason, time limits, and the format of a result.
+//!
+//! The program `defib-test` in this package runs the tests for `make test` and `make test-lab`.
+
+mod ports;
+mod result;
+mod skip;
+mod time_limit;
+
+pub use ports::{reserve_address, reserve_port};
+pub use result::{Outcome, RESULTS_VARIABLE, TestResult};
+pub use skip::{SKIP_MARKER, has_program, has_root, is_ci, python_with};
+pub use time_limit::{checks_time_limits, nightly_time_limit};

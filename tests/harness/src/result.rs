@@ -1,0 +1,54 @@
+//! The result of one test, as it is printed and as a suite reports it to the runner.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// Names the file to which a suite that schedules its own tests appends their results, as JSON lines.
+pub const RESULTS_VARIABLE: &str = "DEFIB_TEST_RESULTS";
+
+/// How a test ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The test passed.
+    Passed,
+    /// The test failed, with this output.
+    Failed(String),
+    /// The test did not run, for this reason.
+    Skipped(String),
+}
+
+/// One test that has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TestResult {
+    /// The name of the test within its suite.
+    pub name: String,
+    /// How the test ended.
+    pub outcome: Outcome,
+    /// The wall-clock time that the test took.
+    pub duration: Duration,
+}
+
+impl TestResult {
+    /// Appends the result to the file in [`RESULTS_VARIABLE`]. Does nothing if the variable is not set.
+    pub fn report(&self) -> io::Result<()> {
+        let Some(path) = std::env::var_os(RESULTS_VARIABLE) else { return Ok(()) };
+        let line = serde_json::to_string(self)? + "\n";
+        File::options().append(true).open(path)?.write_all(line.as_bytes())
+    }
+}
+
+/// One line. The output of a failed test follows it.
+impl fmt::Display for TestResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (name, seconds) = (&self.name, self.duration.as_secs_f64());
+        match &self.outcome {
+            Outcome::Passed => write!(f, "passed  {seconds:>6.1} s  {name}"),
+            Outcome::Skipped(reason) => write!(f, "skipped {seconds:>6.1} s  {name}: {reason}"),
+            Outcome::Failed(output) => write!(f, "FAILED  {seconds:>6.1} s  {name}\n{}\n", output.trim_end()),
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! `defib-test local|lab MESSAGES [FILTER]` runs the tests that Cargo has built, and prints how long they took.
+//!
+//! MESSAGES is a file with the output of `cargo test --no-run --message-format=json`. FILTER selects the tests whose
+//! `SUITE NAME` contains it. Each test runs once, in its own process, and a failure is printed at once. Tests that use
+//! all cores never run beside tests that wait for a clock.
+//!
+//! cargo-nextest works similarly. But it takes longer to build than these tests take, and a test cannot tell it at run
+//! time that it is skipped.
+
+#![expect(clippy::print_stdout, clippy::print_stderr, reason = "this program reports to a terminal")]
+
+mod execute;
+mod suite;
+mod summary;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::{Mutex, mpsc};
+use std::time::{Duration, Instant};
+
+use defib_harness::{Outcome, TestResult, checks_time_limits};
+use suite::{Scheduling, Suite, Tier};
+use summary::Summary;
+
+/// Most tests wait for a process or a timer, so more than one runs on each core.
+const JOBS_PER_CORE: usize = 3;
+/// A test that passes is printed only if it takes this long.
+const SLOW_TEST: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+enum RunnerError {
+    #[error("usage: defib-test local|lab MESSAGES [FILTER]")]
+    Usage,
+    #[error("{}: {source}", path.display())]
+    Io { path: PathBuf, source: std::io::Error },
+    #[error("{}:{line}: not a message of Cargo: {source}", path.display())]
+    Json { path: PathBuf, line: usize, source: serde_json::Error },
+    #[error("the suite {suite} does not list its tests: {message}")]
+    List { suite: String, message: String },
+    #[error("no test matches {0:?}")]
+    NoTests(String),
+}
+
+impl RunnerError {
+    fn io(path: &Path) -> impl FnOnce(std::io::Error) -> RunnerError {
+        move |source| RunnerError::Io { path: path.to_owned(), source }
+    }
+}
+
+/// A suite and the names of its selected tests.
+type Selection = (Suite, Vec<String>);
+
+fn main() -> ExitCode {
+    match run() {
+        Ok(summary) => {
+            println!("{summary}");
+            if summary.failed() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        }
+        Err(error) => {
+            eprintln!("defib-test: {error}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn run() -> Result<Summary, RunnerError> {
+    let mut arguments = std::env::args().skip(1);
+    let tier = match arguments.next().as_deref() {
+        Some("local") => Tier::Local,
+        Some("lab") => Tier::Lab,
+        _ => return Err(RunnerError::Usage),
+    };
+    let messages = PathBuf::from(arguments.next().ok_or(RunnerError::Usage)?);
+    let selections = select(&messages, tier, &arguments.next().unwrap_or_default())?;
+    let with = |scheduling| selections.iter().filter(move |(suite, _)| suite.scheduling == scheduling);
+
+    let started = Instant::now();
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let jobs = if checks_time_limits() { 1 } else { cores * JOBS_PER_CORE };
+    let mut results = run_pool(with(Scheduling::Parallel), jobs);
+    results.extend(run_pool(with(Scheduling::Exclusive), 1));
+    for (suite, names) in with(Scheduling::SelfScheduled) {
+        println!("== {} ({})", suite.name, names.len());
+        let reported = execute::run_self_scheduled(suite, names).map_err(RunnerError::io(Path::new(&suite.name)))?;
+        results.extend(reported.into_iter().map(|result| (suite.name.clone(), result)));
+    }
+    Ok(Summary { results, wall_time: started.elapsed() })
+}
+
+fn select(messages: &Path, tier: Tier, filter: &str) -> Result<Vec<Selection>, RunnerError> {
+    let mut selections = Vec::new();
+    for suite in suite::read_suites(messages)?.into_iter().filter(|suite| suite.tier == tier) {
+        let mut names = suite.list_tests()?;
+        names.retain(|name| format!("{} {name}", suite.name).contains(filter));
+        if !names.is_empty() {
+            selections.push((suite, names));
+        }
+    }
+    if selections.is_empty() { Err(RunnerError::NoTests(filter.to_owned())) } else { Ok(selections) }
+}
+
+/// Runs the tests in their order, `jobs` at a time. Prints each suite when it starts, and each test that is slow or
+/// does not pass.
+fn run_pool<'a>(selections: impl Iterator<Item = &'a Selection> + Send, jobs: usize) -> Vec<(String, TestResult)> {
+    let queue = Mutex::new(selections.flat_map(|(suite, names)| {
+        println!("== {} ({})", suite.name, names.len());
+        names.iter().map(move |name| (suite, name))
+    }));
+    let next_test = || queue.lock().ok()?.next();
+    let (sender, receiver) = mpsc::channel();
+    std::thread::scope(|scope| {
+        for _ in 0..jobs {
+            scope.spawn(|| {
+                while let Some((suite, name)) = next_test() {
+                    let result = execute::run_test(suite, name);
+                    if result.outcome != Outcome::Passed || result.duration >= SLOW_TEST {
+                        println!("{result}");
+                    }
+                    // The receiver outlives this scope.
+                    let _ = sender.send((suite.name.clone(), result));
+                }
+            });
+        }
+    });
+    receiver.try_iter().collect()
+}

@@ -1,0 +1,123 @@
+//! The test programs that Cargo has built, and how each is run.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use serde::Deserialize;
+
+use crate::RunnerError;
+
+/// The seed of all property tests, unless the environment has one. `.cargo/config.toml` gives `cargo test` the same.
+const PROPTEST_SEED: (&str, &str) = ("PROPTEST_RNG_SEED", "1");
+
+/// Which command runs a suite.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tier {
+    /// `make test`: needs neither root nor Go.
+    Local,
+    /// `make test-lab`: uses real components.
+    Lab,
+}
+
+/// How the tests of a suite share the machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scheduling {
+    /// The tests mostly wait, so several run at once, each in its own process.
+    Parallel,
+    /// Each test uses all cores, so no other test runs beside it.
+    Exclusive,
+    /// The suite runs alone, as one process, and reports its own results.
+    SelfScheduled,
+}
+
+/// The suites that are not [`Tier::Local`] and [`Scheduling::Parallel`].
+const SPECIAL_SUITES: [(&str, Tier, Scheduling); 6] = [
+    ("scenarios", Tier::Local, Scheduling::Exclusive),
+    ("cases", Tier::Local, Scheduling::Exclusive),
+    ("simulation", Tier::Local, Scheduling::Exclusive),
+    ("proxmox", Tier::Lab, Scheduling::Parallel),
+    ("commands", Tier::Lab, Scheduling::Parallel),
+    ("e2e", Tier::Lab, Scheduling::SelfScheduled),
+];
+
+/// One test program.
+#[derive(Debug)]
+pub(crate) struct Suite {
+    /// The name of its Cargo target.
+    pub(crate) name: String,
+    pub(crate) tier: Tier,
+    pub(crate) scheduling: Scheduling,
+    executable: PathBuf,
+    package_folder: PathBuf,
+}
+
+/// A line of `cargo test --no-run --message-format=json`. Only artifacts have all of these fields.
+#[derive(Deserialize)]
+struct CargoMessage {
+    executable: Option<PathBuf>,
+    manifest_path: Option<PathBuf>,
+    target: Option<CargoTarget>,
+    profile: Option<CargoProfile>,
+}
+
+#[derive(Deserialize)]
+struct CargoTarget {
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct CargoProfile {
+    test: bool,
+}
+
+/// Reads the suites from a file with Cargo's messages. They are sorted by name.
+pub(crate) fn read_suites(path: &Path) -> Result<Vec<Suite>, RunnerError> {
+    let text = std::fs::read_to_string(path).map_err(RunnerError::io(path))?;
+    let mut suites = Vec::new();
+    for (index, line) in text.lines().enumerate() {
+        let message = serde_json::from_str(line);
+        let message = message.map_err(|source| RunnerError::Json { path: path.to_owned(), line: index + 1, source })?;
+        suites.extend(Suite::from_message(message));
+    }
+    suites.sort_by(|a, b| (&a.name, &a.executable).cmp(&(&b.name, &b.executable)));
+    Ok(suites)
+}
+
+impl Suite {
+    fn from_message(message: CargoMessage) -> Option<Suite> {
+        message.profile.filter(|profile| profile.test)?;
+        let name = message.target?.name.replace('_', "-");
+        let special = SPECIAL_SUITES.into_iter().find(|(special, _, _)| *special == name);
+        let (_, tier, scheduling) = special.unwrap_or(("", Tier::Local, Scheduling::Parallel));
+        let package_folder = message.manifest_path?.parent()?.to_owned();
+        Some(Suite { name, tier, scheduling, executable: message.executable?, package_folder })
+    }
+
+    /// Returns a command that runs the program in its package's folder, as `cargo test` does.
+    pub(crate) fn command(&self) -> Command {
+        let mut command = Command::new(&self.executable);
+        command.current_dir(&self.package_folder).stdin(Stdio::null());
+        let (variable, seed) = PROPTEST_SEED;
+        if std::env::var_os(variable).is_none() {
+            command.env(variable, seed);
+        }
+        command
+    }
+
+    /// Returns the names of the tests that are not ignored.
+    pub(crate) fn list_tests(&self) -> Result<Vec<String>, RunnerError> {
+        let ignored = self.list(&["--ignored"])?;
+        Ok(self.list(&[])?.into_iter().filter(|name| !ignored.contains(name)).collect())
+    }
+
+    fn list(&self, arguments: &[&str]) -> Result<Vec<String>, RunnerError> {
+        let output = self.command().args(["--list", "--format", "terse"]).args(arguments).output();
+        let output = output.map_err(RunnerError::io(&self.executable))?;
+        if !output.status.success() {
+            let message = String::from_utf8_lossy(&output.stderr).into_owned();
+            return Err(RunnerError::List { suite: self.name.clone(), message });
+        }
+        let listing = String::from_utf8_lossy(&output.stdout);
+        Ok(listing.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+    }
+}

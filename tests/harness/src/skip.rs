@@ -1,0 +1,52 @@
+//! Skipping a test that lacks root or a program: `if !has_program("openssl") { return; }`.
+//!
+//! Rust's test harness cannot skip a test at run time. So each check prints a line with the reason, and `defib-test`
+//! reports the test as skipped. If the variable `CI` is set, the check fails the test instead.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+/// The start of the line with which a test says that it is skipped. The reason follows.
+pub const SKIP_MARKER: &str = "SKIPPED: ";
+
+/// Whether the variable `CI` is set and not empty.
+pub fn is_ci() -> bool {
+    std::env::var_os("CI").is_some_and(|value| !value.is_empty())
+}
+
+/// Whether the test runs as root. Skips the test otherwise.
+#[must_use]
+pub fn has_root() -> bool {
+    require(rustix::process::geteuid().is_root(), "root")
+}
+
+/// Whether a program is on the PATH. Skips the test otherwise.
+#[must_use]
+pub fn has_program(name: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    require(std::env::split_paths(&path).any(|folder| folder.join(name).is_file()), &format!("the program {name}"))
+}
+
+/// Returns a Python interpreter that can import these modules, such as `"jsonschema, yaml"`. Skips the test if there is
+/// none. The system's packages are invisible to an interpreter from pyenv or a virtual environment, so the system's
+/// interpreter is tried, too.
+#[must_use]
+pub fn python_with(modules: &str) -> Option<&'static str> {
+    let imports = |python: &&str| {
+        let mut command = Command::new(python);
+        command.args(["-c", &format!("import {modules}")]).stderr(Stdio::null());
+        command.status().is_ok_and(|status| status.success())
+    };
+    let python = ["python3", "/usr/bin/python3"].into_iter().find(imports);
+    require(python.is_some(), &format!("python3 with {modules}"));
+    python
+}
+
+fn require(is_met: bool, requirement: &str) -> bool {
+    if !is_met {
+        assert!(!is_ci(), "this test needs {requirement}, and no test may be skipped when CI is set");
+        // `cargo test` would hide what `eprintln!` prints in a test that passes.
+        let _ = writeln!(std::io::stderr(), "\n{SKIP_MARKER}needs {requirement}");
+    }
+    is_met
+}

@@ -1,0 +1,89 @@
+//! The runner, with this test program as its only suite. The test `fixture` passes, fails or skips on request.
+
+#![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
+
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::json;
+
+/// Tells a fixture how to behave.
+const FIXTURE_VARIABLE: &str = "RUNNER_FIXTURE";
+
+/// Runs the tests that match `filter` as a suite with this name. Returns the exit code and the output.
+fn run(tier: &str, suite: &str, filter: &str, environment: &[(&str, &str)]) -> (i32, String) {
+    let messages = tempfile::NamedTempFile::new().unwrap();
+    let artifact = json!({
+        "executable": std::env::current_exe().unwrap(),
+        "manifest_path": concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"),
+        "target": { "name": suite },
+        "profile": { "test": true },
+    });
+    std::fs::write(&messages, format!("{artifact}\n{}\n", json!({ "reason": "build-finished" }))).unwrap();
+    let mut runner = Command::new(env!("CARGO_BIN_EXE_defib-test"));
+    runner.arg(tier).arg(messages.path()).arg(filter).env_remove("CI").env_remove("PROPTEST_RNG_SEED");
+    let output = runner.envs(environment.iter().copied()).output().unwrap();
+    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+/// By itself, this checks that property tests have a fixed seed, under `cargo test` and under the runner.
+#[test]
+fn fixture() {
+    match std::env::var(FIXTURE_VARIABLE).as_deref() {
+        Ok("fail") => panic!("the reason of the failure"),
+        Ok("skip") => assert!(!defib_harness::has_program("no-such-program")),
+        Ok("slow") => defib_harness::nightly_time_limit(Duration::from_secs(2), Duration::from_secs(1)),
+        _ => assert!(std::env::var("PROPTEST_RNG_SEED").unwrap().parse::<u64>().is_ok()),
+    }
+}
+
+#[test]
+fn a_run_ends_with_suite_times_the_slowest_tests_and_the_counts() {
+    let (code, output) = run("local", "sample", "sample fixture", &[]);
+    assert_eq!(code, 0, "{output}");
+    assert!(
+        output.contains(" s  sample (1)\n\nSlowest tests:\n") && output.contains(" s  sample fixture\n"),
+        "{output}"
+    );
+    assert!(output.ends_with("\n1 passed, 0 failed, 0 skipped\n"), "{output}");
+}
+
+#[test]
+fn a_failure_is_printed_before_the_summary_and_fails_the_run() {
+    let (code, output) = run("local", "sample", "sample fixture", &[(FIXTURE_VARIABLE, "fail")]);
+    let (before, summary) = output.split_once("Time of each suite").unwrap();
+    assert!(code == 1 && before.contains("the reason of the failure"), "{output}");
+    assert!(summary.contains("FAILED   sample fixture") && summary.ends_with("0 passed, 1 failed, 0 skipped\n"));
+}
+
+#[test]
+fn a_missing_program_skips_the_test_but_fails_it_in_ci() {
+    let (code, output) = run("local", "sample", "sample fixture", &[(FIXTURE_VARIABLE, "skip")]);
+    assert!(code == 0 && output.contains("skipped  sample fixture: needs the program no-such-program"), "{output}");
+    assert!(output.ends_with("0 passed, 0 failed, 1 skipped\n"), "{output}");
+    let (code, output) = run("local", "sample", "sample fixture", &[(FIXTURE_VARIABLE, "skip"), ("CI", "true")]);
+    assert!(code == 1 && output.contains("needs the program no-such-program, and no test may be skipped"), "{output}");
+}
+
+#[test]
+fn a_time_limit_counts_only_when_it_is_asked_for() {
+    for (asked, expected) in [("", 0), ("1", 1)] {
+        let environment = [(FIXTURE_VARIABLE, "slow"), ("CHECK_TIME_LIMITS", asked)];
+        let (code, output) = run("local", "sample", "sample fixture", &environment);
+        assert_eq!(code, expected, "{output}");
+    }
+}
+
+#[test]
+fn a_self_scheduled_suite_that_reports_no_result_fails() {
+    let (code, output) = run("lab", "e2e", "e2e fixture", &[]);
+    assert!(code == 1 && output.contains("FAILED   e2e fixture"), "{output}");
+}
+
+#[test]
+fn a_run_without_tests_is_an_error() {
+    for (tier, suite, filter) in [("local", "sample", "no such test"), ("local", "e2e", ""), ("lab", "sample", "")] {
+        let (code, output) = run(tier, suite, filter, &[]);
+        assert!(code == 2 && output.contains("no test matches"), "{tier} {suite}: {output}");
+    }
+}
