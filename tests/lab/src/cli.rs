@@ -42,10 +42,9 @@ enum Output {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Find etcd and Kubernetes, or build them, and build what comes from Talos (once, about seven minutes)
+    /// Find, install or build etcd, Kubernetes and what comes from Talos (once, some minutes)
     Build {
-        /// What only tests need, too: the real talosctl (once, about ten minutes more), clients of Proxmox VE, and
-        /// axe-core
+        /// What only tests need, too: real Talos, the clients of Kubernetes, etcd and Proxmox VE, and axe-core
         #[arg(long)]
         judges: bool,
     },
@@ -191,6 +190,9 @@ struct Drill {
     /// The defib program (else DEFIB_BIN, else beside this one)
     #[arg(long, value_name = "PATH", conflicts_with = "without_defib")]
     defib: Option<PathBuf>,
+    /// Print only the main events and the time saved, as `make demo` does; the full story goes to stderr
+    #[arg(long)]
+    brief: bool,
     /// Keep story, verdict, journal and logs in this folder
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
@@ -413,7 +415,11 @@ fn drill(asked: Drill, json: bool) -> Result<ExitCode, Trouble> {
         with_defib: !asked.without_defib,
         defib: asked.defib,
         keep: asked.keep,
-        told: if json { Told::Stderr } else { Told::Stdout },
+        told: match (json, asked.brief) {
+            (true, _) => Told::Stderr,
+            (false, true) => Told::Brief,
+            (false, false) => Told::Stdout,
+        },
     })?;
     if json {
         println!("{}", serde_json::to_string(&verdict)?);

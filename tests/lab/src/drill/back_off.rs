@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::DrillError;
 use super::clock::{UnixMs, now_ms, wait};
 use super::journal::Journal;
-use super::judge::{self, Evidence, Expected};
+use super::judge::{self, Evidence, Expected, Verdict};
 use super::kubelet_log::KubeletLog;
 use super::probe::{Sight, Tracks};
 use super::stage::{Stage, VIP_TARGET};
@@ -49,21 +49,22 @@ const ALONE_DEADLINE: Duration = Duration::from_secs(420);
 /// Until defib has verified what it did: it watches for 20 s after the cure.
 const VERIFIED_DEADLINE: Duration = Duration::from_secs(90);
 
-/// Breaks, waits, watches; gives what the judge needs. Leaves the faults to be healed by the caller.
-pub(super) fn perform(stage: &mut Stage<'_>) -> Result<Evidence, DrillError> {
+/// Breaks, waits, watches; gives the verdict. Leaves the faults to be healed by the caller.
+pub(super) fn perform(stage: &mut Stage<'_>) -> Result<Verdict, DrillError> {
     let story = stage.story.clone();
-    let say = |line: &str| story.say(Voice::Lab, line);
+    let say = |line: &str| story.say(Voice::Milestone, line);
     let began = observe(stage)?;
+    say("✓ the cluster is healthy. Times count from the first fault");
 
     let mut victims = VICTIMS.map(|node| Victim::of(stage, node));
     let first_fault = now_ms();
     story.first_fault(first_fault);
     stage.freeze(FROZEN)?;
-    say(&format!("{FROZEN} is frozen whole: its processes stand still, its network is dead"));
+    say(&format!("! {FROZEN} freezes: its processes and its network stop"));
     stage.hang_etcd(HUNG)?;
-    say(&format!("{HUNG}'s etcd hangs: it takes connections and answers nothing; quorum is lost"));
+    say(&format!("✗ etcd on {HUNG} hangs: etcd has lost its quorum"));
     stage.probes.wait("the API servers and the VIP to be lost", LOST_DEADLINE, none_ready)?;
-    say("nothing is ready any more; from here on the API servers of cp1 and cp2 die young");
+    say("✗ the API is down. The API servers of cp1 and cp2 now crash after each start, for about three minutes");
 
     let cap_s = stage.back_off_cap_s();
     let depth_s = cap_s.map_or(DEPTH_S, |cap_s| cap_s.min(DEPTH_S));
@@ -74,12 +75,16 @@ pub(super) fn perform(stage: &mut Stage<'_>) -> Result<Evidence, DrillError> {
     let relief = now_ms();
     stage.probes.forget();
     stage.thaw_etcd(HUNG)?;
-    say(&format!("the contention is over: {HUNG}'s etcd thaws, quorum is back; the API servers wait in back-off"));
+    say(&format!("! etcd on {HUNG} continues, and quorum is back. But both API servers stay in CrashLoopBackOff"));
     let deadline = if stage.with_defib() { RESTORED_DEADLINE } else { ALONE_DEADLINE };
+    let next_attempt = victims.iter().filter_map(Victim::next_attempt).min();
     let (api_ready, restored) = watch_return(stage, relief, deadline);
+    if restored.is_some() {
+        say("✓ the API has worked at the VIP for 10 s");
+    }
     await_verification(stage)?;
     stage.stop_defib();
-    Ok(Evidence {
+    let evidence = Evidence {
         drill: NAME,
         expected: stage.with_defib().then_some(&EXPECTED),
         alone_ms_min: if cap_s.is_none() { ALONE_MS_MIN } else { 0 },
@@ -89,7 +94,8 @@ pub(super) fn perform(stage: &mut Stage<'_>) -> Result<Evidence, DrillError> {
         restored,
         calls: stage.mutating_calls(began)?,
         journal: if stage.with_defib() { Journal::read(&stage.journal())? } else { Journal::default() },
-    })
+    };
+    Ok(Verdict { back_off_left_ms: next_attempt.map(|at| at.saturating_sub(relief)), ..judge::judge(&evidence) })
 }
 
 /// Waits until the cluster is healthy, starts defib, and lets it see that. From when on every call to a node counts.
@@ -115,12 +121,19 @@ pub(super) struct Victim {
     node: Node,
     log: KubeletLog,
     told_s: u64,
+    /// When the API server was last killed.
+    killed_at: Option<UnixMs>,
 }
 
 impl Victim {
     /// Counts from now on.
     pub(super) fn of(stage: &Stage<'_>, node: Node) -> Self {
-        Self { node, log: KubeletLog::from_end(stage.layout.log(node, Part::Kubelet)), told_s: 0 }
+        Self { node, log: KubeletLog::from_end(stage.layout.log(node, Part::Kubelet)), told_s: 0, killed_at: None }
+    }
+
+    /// When the kubelet starts the API server again by itself. Its back-off counts from the container's exit.
+    fn next_attempt(&self) -> Option<UnixMs> {
+        Some(self.killed_at? + self.told_s * 1_000)
     }
 }
 
@@ -128,14 +141,16 @@ impl Victim {
 pub(super) fn contend(stage: &mut Stage<'_>, victims: &mut [Victim], enough_s: u64) -> Result<bool, DrillError> {
     stage.check_defib()?;
     let mut deep = true;
-    for victim in victims {
+    for (index, victim) in victims.iter_mut().enumerate() {
         let node = victim.node;
-        stage.kill_api_server(node)?;
+        if stage.kill_api_server(node)? {
+            victim.killed_at = Some(now_ms());
+        }
         let depth_s = victim.log.deepest_s().map_err(DrillError::KubeletLog)?;
         if depth_s > victim.told_s {
             victim.told_s = depth_s;
-            let line = format!("{node}'s kubelet waits {depth_s} s before the next attempt to start its API server");
-            stage.story.say(Voice::Lab, line);
+            let line = format!("! CrashLoopBackOff on {node}: the kubelet waits {depth_s} s");
+            stage.story.say(if index == 0 { Voice::Milestone } else { Voice::Lab }, line);
         }
         deep &= depth_s >= enough_s;
     }

@@ -106,6 +106,10 @@ pub struct Verdict {
     pub api_ready_ms: Option<u64>,
     /// From the end of the contention to the first of the VIP's lasting good answers.
     pub restored_ms: Option<u64>,
+    /// From the end of the contention to the earliest end of a kubelet's back-off. Without a repair, no API server
+    /// starts before then. Only the drill `back-off` has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub back_off_left_ms: Option<u64>,
     /// What was done, from the call logs.
     pub actions: Vec<Action>,
     /// What defib held back, and why: distinct, in the order in which they were raised.
@@ -195,6 +199,7 @@ pub(super) fn judge(evidence: &Evidence) -> Verdict {
         holds: holds(&evidence.journal),
         client: None,
         memory: None,
+        back_off_left_ms: None,
         violations,
     }
 }

@@ -283,7 +283,7 @@ impl<'a> Playing<'a> {
     /// A kubelet stands still, and its API server dies: defib will restart it.
     fn break_down(&self) -> Result<(), DrillError> {
         self.stage.signal_kubelet(self.node, Signal::SIGSTOP)?;
-        self.stage.kill_api_server(self.node)
+        self.stage.kill_api_server(self.node).map(drop)
     }
 
     /// Has the restart begin, and the caller go away by this signal in the middle of it.

@@ -217,6 +217,7 @@ mod tests {
             holds: Vec::new(),
             client: None,
             memory: None,
+            back_off_left_ms: None,
             violations: Vec::new(),
         }
     }

@@ -7,6 +7,7 @@
 
 mod back_off;
 mod beneath;
+mod brief;
 mod client;
 mod clock;
 mod defib;
@@ -154,11 +155,13 @@ pub fn run(options: &DrillOptions) -> Result<Verdict, DrillError> {
     };
     if let Ok(verdict) = &verdict {
         story.close(&report::table(verdict, options.with_defib));
+        let mut next = None;
         if let (Some(program), Some(folder)) = (&program, &options.keep) {
             let here = std::env::current_dir().unwrap_or_default();
             let program = options.defib.as_ref().unwrap_or(program);
-            story.close(&format!("\n{}", report::next(program, &keep::config(folder), &here)));
+            story.close(&format!("\n{}", next.insert(report::next(program, &keep::config(folder), &here))));
         }
+        story.close_brief(&report::brief_summary(verdict, options.with_defib, next));
     }
     if let Some(folder) = &options.keep {
         keep::words(folder, &story.text(), verdict.as_ref().ok())?;
@@ -176,6 +179,6 @@ fn perform(name: &str, lab: &Lab, program: Option<PathBuf>, story: &Arc<Story>) 
         host_starved::NAME => host_starved::perform(&mut stage),
         incident_a::NAME => incident_a::perform(&mut stage),
         incident_b::NAME => incident_b::perform(&mut stage),
-        _ => Ok(judge::judge(&back_off::perform(&mut stage)?)),
+        _ => back_off::perform(&mut stage),
     }
 }

@@ -9,8 +9,6 @@ use std::path::Path;
 use super::incident_b::Memory;
 use super::judge::{Client, Verdict};
 
-/// How long the API servers take to return by themselves from the drill's back-off, as measured on this lab's parts.
-const ALONE_S: &str = "161.0 s";
 /// How fine the times of service are.
 const PROBES: &str = "(the lab's probes ask four times a second each)";
 
@@ -49,6 +47,21 @@ pub(super) fn table(verdict: &Verdict, with_defib: bool) -> String {
     text
 }
 
+/// The closing lines of the short form. The last one has the time saved. `next` is the command that reads the journal.
+pub(super) fn brief_summary(verdict: &Verdict, with_defib: bool, next: Option<String>) -> String {
+    let mut lines = vec![String::new()];
+    lines.extend(next);
+    lines.push(format!("RESULT  {}", sentence(verdict, with_defib)));
+    lines.extend(verdict.violations.first().map(|violation| format!("        {violation}")));
+    if let (true, Some(ready), Some(left)) = (verdict.ok && with_defib, verdict.api_ready_ms, verdict.back_off_left_ms)
+    {
+        lines.push(format!("        an API server was ready {} after quorum returned", seconds(Some(ready))));
+        lines.push(format!("        without defib, the kubelets would have waited {}", seconds(Some(left))));
+        lines.push(format!("TIME SAVED  {} s", left.saturating_sub(ready) / 1_000));
+    }
+    lines.join("\n")
+}
+
 fn of_contention(verdict: &Verdict, with_defib: bool) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
     if with_defib {
@@ -57,8 +70,8 @@ fn of_contention(verdict: &Verdict, with_defib: bool) -> Vec<(&'static str, Stri
     }
     rows.push(("an API server ready, after the contention ended", seconds(verdict.api_ready_ms)));
     rows.push(("the VIP serves again, after the contention ended", seconds(verdict.restored_ms)));
-    if with_defib && verdict.drill == super::BACK_OFF {
-        rows.push(("  (an API server ready, the cluster alone)", format!("{ALONE_S} when measured")));
+    if let Some(left) = verdict.back_off_left_ms {
+        rows.push(("the kubelets' back-off left, when the contention ended", seconds(Some(left))));
     }
     rows
 }
@@ -161,6 +174,7 @@ mod tests {
             holds: Vec::new(),
             client: None,
             memory: None,
+            back_off_left_ms: None,
             violations: Vec::new(),
         };
         let text = table(&verdict, true);
@@ -168,6 +182,10 @@ mod tests {
             assert!(text.contains(part), "{part} in {text}");
         }
         assert!(!table(&verdict, false).contains("first finding"));
+
+        let verdict = Verdict { back_off_left_ms: Some(158_900), ..verdict };
+        assert!(brief_summary(&verdict, true, None).ends_with("waited 158.9 s\nTIME SAVED  152 s"));
+        assert!(!brief_summary(&Verdict { ok: false, ..verdict }, true, None).contains("SAVED"));
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub(super) fn lab(story: &Story) -> Result<(Lab, bool), DrillError> {
             return Ok((lab, false));
         }
     }
-    story.say(Voice::Lab, "raises a lab; this takes about a minute");
+    story.say(Voice::Lab, "starts a lab");
     Ok((Lab::up(&UpOptions { say: told_to_stderr, ..UpOptions::default() })?, true))
 }
 
@@ -285,11 +285,11 @@ impl<'a> Stage<'a> {
         Ok(if away { self.lab.break_(Fault::IsolateOps) } else { self.lab.mend(Fault::IsolateOps) }?)
     }
 
-    /// Kills a node's API server if one runs.
-    pub(super) fn kill_api_server(&self, node: Node) -> Result<(), DrillError> {
+    /// Kills a node's API server if one runs. Returns whether one did.
+    pub(super) fn kill_api_server(&self, node: Node) -> Result<bool, DrillError> {
         match self.lab.break_(Fault::Kill(node, Part::KubeApiserver)) {
-            Err(LabError::Fault(FaultError::Absent { .. })) => Ok(()),
-            made => Ok(made?),
+            Err(LabError::Fault(FaultError::Absent { .. })) => Ok(false),
+            made => Ok(made.map(|()| true)?),
         }
     }
 

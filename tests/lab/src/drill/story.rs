@@ -6,6 +6,7 @@
 use std::io::Write;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use super::brief::Brief;
 use super::clock::{UnixMs, now_ms};
 
 /// The most lines that are kept; a drill tells about a hundred. Beyond it lines are still shown.
@@ -18,6 +19,8 @@ pub enum Told {
     Stdout,
     /// On stderr: stdout belongs to a JSON object.
     Stderr,
+    /// The short form on stdout, and the full story on stderr.
+    Brief,
     /// Nowhere: it is only kept.
     Nobody,
 }
@@ -27,6 +30,8 @@ pub enum Told {
 pub(super) enum Voice {
     /// What the lab does, or waits for.
     Lab,
+    /// The same, for a step of the outage that the short form shows, too.
+    Milestone,
     /// What defib prints.
     Defib,
     /// What the lab's own probes see.
@@ -44,6 +49,7 @@ struct Text {
     first_fault: Option<UnixMs>,
     text: String,
     lines: usize,
+    brief: Brief,
 }
 
 impl Story {
@@ -61,6 +67,11 @@ impl Story {
     pub(super) fn say(&self, voice: Voice, line: impl AsRef<str>) {
         let mut told = self.told();
         let since = told.first_fault.map(|first| now_ms().saturating_sub(first));
+        if self.told_on == Told::Brief
+            && let Some(text) = told.brief.select(&time(since), voice, line.as_ref())
+        {
+            let _ = writeln!(std::io::stdout(), "{text}");
+        }
         let line = told_line(since, voice, line.as_ref());
         told.add(self.told_on, &line);
     }
@@ -68,6 +79,13 @@ impl Story {
     /// Adds text as it is: the closing table.
     pub(super) fn close(&self, text: &str) {
         self.told().add(self.told_on, text);
+    }
+
+    /// Adds text to the short form only: its closing lines.
+    pub(super) fn close_brief(&self, text: &str) {
+        if self.told_on == Told::Brief {
+            let _ = writeln!(std::io::stdout(), "{text}");
+        }
     }
 
     /// Everything told so far.
@@ -85,7 +103,7 @@ impl Text {
         // A reader who went away does not end the drill: its result and the kept story remain.
         let _ = match on {
             Told::Stdout => writeln!(std::io::stdout(), "{line}"),
-            Told::Stderr => writeln!(std::io::stderr(), "{line}"),
+            Told::Stderr | Told::Brief => writeln!(std::io::stderr(), "{line}"),
             Told::Nobody => Ok(()),
         };
         if self.lines < LINES_MAX {
@@ -96,10 +114,14 @@ impl Text {
     }
 }
 
+fn time(since_ms: Option<u64>) -> String {
+    since_ms.map_or_else(|| "-".to_owned(), |ms| format!("{}.{} s", ms / 1000, ms % 1000 / 100))
+}
+
 fn told_line(since_ms: Option<u64>, voice: Voice, line: &str) -> String {
-    let when = since_ms.map_or_else(|| "-".to_owned(), |ms| format!("{}.{} s", ms / 1000, ms % 1000 / 100));
+    let when = time(since_ms);
     let who = match voice {
-        Voice::Lab => "lab",
+        Voice::Lab | Voice::Milestone => "lab",
         Voice::Defib => "defib",
         Voice::Probe => "probe",
     };

@@ -135,6 +135,7 @@ fn judge(times: Times, before: &Seen, after: &Seen, journal: &Journal, actions: 
         holds: judge::holds(journal),
         client: Some(client),
         memory: None,
+        back_off_left_ms: None,
         violations,
     }
 }
