@@ -1,8 +1,9 @@
-# defib's commands. `make help` lists them; everything that a fresh Debian or Ubuntu machine lacks besides Rust and Go is
-# installed by them.
+# defib's commands. `make help` lists them. On Debian and Ubuntu they install what they need, except Rust, a C compiler
+# and Go.
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := help
+MAKEFLAGS += --no-print-directory
 
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)
 TOOLS := $(CACHE)/defib-tools
@@ -11,76 +12,95 @@ BIN := target/release
 # The lab needs root: namespaces, cgroups and mounts are root's.
 SUDO := $(if $(filter 0,$(shell id -u)),,sudo -E)
 
-.PHONY: help demo rehearse diagnose lab-possible say-demo say-test check policy lint doc test nightly msrv dist release install-test build build-tools setup lab-up lab-down drill drill-ten drill-lost-caller starved healthy kills bench simulate fuzz mutants demo-down clean
+# All of these build the whole workspace. With `-p` Cargo would choose other features, and compile most crates again.
+TEST := cargo test --locked --workspace
+# Cargo enables the tests' features only if it builds a test, so this builds the smallest one, too.
+BUILD := cargo build --locked --workspace --test runner
+TEST_MESSAGES := target/test-programs.json
+RUN_TESTS := target/debug/defib-test
+
+.PHONY: help setup build-tools build demo demo-programs demo-down rehearse play diagnose check policy lint doc \
+  test-programs test test-lab nightly fresh-seeds time-limits msrv dist release install-test lab-up lab-down \
+  drill drill-ten drill-lost-caller starved healthy kills bench simulate fuzz mutants clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-setup:
-	@deploy/setup.sh
+build-tools:
+	@deploy/setup.sh build
 
-build: setup ## build the program and the lab
+setup: build-tools
+	@deploy/setup.sh lab
+
+build: setup ## build the program and the lab with optimisation, in target/release
 	@echo "== building defib and its lab (a few minutes the first time)"
 	cargo build --release --locked -p defib -p defib-lab
 
-demo: lab-possible say-demo build ## raise a real control plane, break it, watch defib recover it; KEEP=1 leaves it up, with the dashboard
-	@$(BIN)/defib-lab build
-	@$(SUDO) rm -rf target/demo
-ifdef KEEP
-	@$(SUDO) deploy/demo-keep.sh $(BIN)
-else
-	@$(SUDO) $(BIN)/defib-lab drill back-off --keep target/demo
-endif
-
-lab-possible:
-	@deploy/lab-possible.sh
-
-say-demo:
-	@deploy/how-long.sh demo 30 4
-
-say-test:
-	@deploy/how-long.sh test 80 55
-
 STORY ?= incident-a
-rehearse: ## watch an outage on a modelled cluster, on any system, without root (STORY=incident-b; defib rehearse --list)
-	@echo "== building defib (a few minutes the first time; needs only Rust and protoc)"
-	cargo build --release --locked -p defib
-	@$(BIN)/defib rehearse $(STORY)
+rehearse: build-tools ## watch an outage on a simulated cluster, without root (STORY=incident-b; defib rehearse --list)
+	@echo "== building defib (about 4 minutes the first time)"
+	@$(BUILD) --bin defib
+	@target/debug/defib rehearse $(STORY)
 
-diagnose: build-tools ## play public and generated outages, and print how many get the right root; CASES=PATH plays only that file or folder
-	@cargo test --quiet --locked --workspace --test scenarios diagnose -- --nocapture
-	@[ -n "$(CASES)" ] || cargo test --quiet --locked --workspace --test simulation roots::
+demo: ## start a real control plane, break it, and watch defib recover it; KEEP=1 leaves it up, with the dashboard
+	@KEEP="$(KEEP)" deploy/demo.sh
+
+demo-programs: setup
+	$(BUILD) --bin defib --bin defib-lab
+	target/debug/defib-lab build
 
 demo-down: ## take away what `make demo KEEP=1` left up
-	@$(SUDO) $(BIN)/defib-lab down
+	@$(SUDO) target/debug/defib-lab down
 
-# Three tiers of checks. CONTRIBUTING.md says how many minutes each part may take.
-check: policy lint doc ## the quick checks: format, lints, licences, documentation, unit tests, scenarios; no root, no Go
-	cargo test --locked --workspace --lib --test scenarios --test tidy --test older
+play: build-tools ## play one case file, and print its events and the status screen (CASE=FILE)
+	@$(BUILD) --quiet --bin defib-play
+	@target/debug/defib-play "$${CASE:-}"
+
+diagnose: build-tools ## play public and generated outages, and print how many get the right root; CASES=PATH plays only that file or folder
+	@EVERY_CREDENTIAL_SET=1 $(TEST) --quiet --test cases diagnose -- --nocapture
+	@[ -n "$(CASES)" ] || $(TEST) --quiet --test simulation roots::
+
+check: policy lint doc ## the quick checks: format, licences, lints, documentation, unit tests, scenarios; no root, no Go
+	$(TEST) --lib --test scenarios --test tidy --test older
 
 doc: build-tools ## build the code's documentation; a warning is an error
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
 
-build-tools:
-	@deploy/setup.sh build
+test-programs: build-tools
+	@echo "== building the tests (about 7 minutes the first time)"
+	@mkdir -p target
+	@$(TEST) --no-run --message-format=json-render-diagnostics > $(TEST_MESSAGES)
 
-test: say-test setup ## run every test, those on real components too, and the lints
+test: test-programs ## run every test that needs neither root nor Go; ONLY=TEXT runs those whose "suite name" contains TEXT
+	@$(RUN_TESTS) local $(TEST_MESSAGES) "$${ONLY:-}"
+
+test-lab: ## run every test on real components; needs root and Go; ONLY=TEXT as for `make test`
+	@deploy/lab-possible.sh
+	@$(MAKE) setup test-programs
 	@deploy/setup.sh judges
-	@echo "== building defib and its lab (a few minutes the first time)"
-	@# With the tests among the targets, so that nothing is compiled a second time with other features.
-	cargo build --locked --workspace --bins --test e2e
-	target/debug/defib-lab build --judges
-	@deploy/test.sh
+	@target/debug/defib-lab build --judges
+	@$(SUDO) $(RUN_TESTS) lab $(TEST_MESSAGES) "$${ONLY:-}"
 
-nightly: ## what takes hours, by hand: the oldest Rust, the package, 3000 fresh seeds, ten drills, ten minutes without processor time, all measurements
+nightly: ## what takes hours, by hand: the oldest Rust, the package, fresh seeds, time limits, ten drills, all measurements
 	$(MAKE) msrv
 	$(MAKE) install-test
 	$(MAKE) kills KILLS=100
+	$(MAKE) fresh-seeds
+	$(MAKE) diagnose
 	$(MAKE) simulate SEEDS=3000
+	$(MAKE) time-limits
 	$(MAKE) drill-ten
 	$(MAKE) healthy
 	$(MAKE) starved LONG=
 	$(MAKE) bench
+
+fresh-seeds: SEED ?= $(shell date +%s)
+fresh-seeds: build-tools ## run the property tests and the tests of bad input with a fresh seed (SEED=n repeats a run)
+	seed=$(SEED); SEED=$$seed PROPTEST_RNG_SEED=$$seed $(TEST) --lib --test bad_input --test quantile --test windows
+
+time-limits: ## run the tests and the drills one at a time, and check their upper time bounds; needs an idle machine
+	CHECK_TIME_LIMITS=1 $(MAKE) test
+	CHECK_TIME_LIMITS=1 $(MAKE) test-lab ONLY=drill::
 
 MSRV := $(shell sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
 msrv: build-tools ## compile everything with the oldest Rust that Cargo.toml promises (needs rustup)
@@ -103,10 +123,12 @@ install-test: dist build ## install that package as the documents say, under rea
 policy: build-tools ## format, licences and sources of the dependencies: seconds
 	cargo fmt --all --check
 	@test -x "$(TOOLS)/bin/cargo-deny" || { echo "== installing cargo-deny $(DENY_VERSION) once into $(TOOLS)"; \
-	  cargo install --quiet --root "$(TOOLS)" --locked --version $(DENY_VERSION) cargo-deny; }
+	  cargo install --quiet --debug --config profile.dev.debug=false --root "$(TOOLS)" --locked --version $(DENY_VERSION) cargo-deny; }
 	"$(TOOLS)/bin/cargo-deny" --offline check bans licenses sources || "$(TOOLS)/bin/cargo-deny" check bans licenses sources
 
-lint: build-tools ## clippy; a warning is an error
+lint: build-tools ## clippy and shellcheck; a warning is an error
+	@deploy/setup.sh lint
+	shellcheck .ci/run deploy/*.sh
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
 lab-up: build ## raise the lab and leave it up
@@ -147,16 +169,17 @@ healthy: build ## watch a healthy cluster, on Talos and without it: nothing may 
 	  $(if $(SUDO),--config 'target."cfg(unix)".runner = "sudo -E"') -- healthy
 
 KILLS ?= 1000
-kills: ## kill the journal's writer, and who sends messages, a thousand times each (KILLS=1000), some minutes: nothing may be lost
-	KILLS=$(KILLS) cargo test --locked -p defib --test crash kills:: -- --nocapture
-	KILLS=$(KILLS) cargo test --locked -p defib --test cli through_every_kill -- --nocapture
+kills: build-tools ## kill the journal's writer, and who sends messages, a thousand times each (KILLS=1000), some minutes: nothing may be lost
+	KILLS=$(KILLS) $(TEST) --test crash kills:: -- --nocapture
+	KILLS=$(KILLS) $(TEST) --test cli through_every_kill -- --nocapture
 
-simulate: ## play the program against a modelled cluster by seeds chosen afresh (SEEDS=1000), one with its story (SEED=n), or without a guard (WITHOUT=quorum)
-	@$(if $(SEED),SEED=$(SEED),SEEDS=$(or $(SEEDS),$(if $(WITHOUT),2000,1000))) $(if $(WITHOUT),WITHOUT=$(WITHOUT)) cargo test --quiet --locked -p defib-simulation
+simulate: build-tools ## play the program against a modelled cluster by seeds chosen afresh (SEEDS=1000), one with its story (SEED=n), or without a guard (WITHOUT=quorum)
+	@$(if $(SEED),SEED=$(SEED),SEEDS=$(or $(SEEDS),$(if $(WITHOUT),2000,1000))) $(if $(WITHOUT),WITHOUT=$(WITHOUT)) $(TEST) --quiet --test simulation
 
+bench: BIN := target/dist
 bench: setup ## measure what defib costs and how soon it finds a fault, for docs/performance.md (QUICK=1: a tenth of the samples)
 	@echo "== building (a few minutes the first time)"
-	cargo build --release --locked -p defib -p defib-lab -p defib-bench
+	cargo build --profile dist --locked -p defib -p defib-lab -p defib-bench
 	@$(BIN)/defib-lab build
 	@mkdir -p target/bench
 	@$(SUDO) $(BIN)/defib-bench $(if $(QUICK),--quick) --json target/bench/figures.json
@@ -182,7 +205,7 @@ mutants: setup ## change the checks and the ledger one operator at a time, and s
 	CARGO_PROFILE_DEV_DEBUG=0 "$(TOOLS)/bin/cargo-mutants" mutants $(MUTATED) \
 	  --test-package defib-engine --cargo-arg=--lib || [ $$? = 2 ] || [ $$? = 3 ]
 	FAIL_FAST=1 CARGO_PROFILE_DEV_DEBUG=0 "$(TOOLS)/bin/cargo-mutants" mutants $(MUTATED) --iterate \
-	  --test-package defib --cargo-arg=--test=scenarios || [ $$? = 2 ] || [ $$? = 3 ]
+	  --test-package defib-scenarios || [ $$? = 2 ] || [ $$? = 3 ]
 	@echo "== survivors are in target/mutants/mutants.out/missed.txt; each needs a test (CONTRIBUTING.md, Mutation tests)"
 
 clean: ## remove what was built

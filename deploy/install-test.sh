@@ -2,12 +2,14 @@
 # Installs the package of dist/ as a person would: on a fresh Debian with real systemd, beside the lab's real control plane, with the
 # commands that the documents show. Then it upgrades, removes and purges the package, and loads and runs the container image.
 # Takes the program defib-lab. Needs root. Nothing stays but the fresh Debian, in the cache.
+# shellcheck disable=SC2016 # Commands in single quotes run on the test machine, or belong to apt.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 lab=$(realpath "$1")
 export DEFIB_LAB=install
 lab_folder=/run/defib-lab-install
+# shellcheck source=/dev/null
 . /etc/os-release
 debian=${XDG_CACHE_HOME:-$HOME/.cache}/defib-install/$VERSION_CODENAME
 package=$(ls dist/defib_*_amd64.deb)

@@ -37,6 +37,7 @@ said=$("$program" --version)
 SURFACE_OF=$program SURFACE_TO=$PWD/dist/defib-$version-surface.txt surface
 (cd dist && sha256sum defib* > SHA256SUMS)
 # On a release's page, a link to a file of the repository leads nowhere.
+# shellcheck disable=SC2016 # The backticks are Markdown.
 sed -E 's/\[([^]]*)\]\(([^):]*)\)/\1 (`\2`)/g' <<< "$notes" > dist/NOTES.md
 
 cat <<END

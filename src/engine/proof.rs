@@ -11,7 +11,7 @@ use std::fmt;
 pub enum Proof {
     /// A test on real components showed that it closes its finding.
     Drilled {
-        /// The name of the test, as `make test` shows it.
+        /// The name of the test, as `make test-lab` shows it.
         test: &'static str,
         /// How often it worked, in words.
         often: &'static str,

@@ -1,5 +1,5 @@
 //! Compiles the messages of the protocols that the lab speaks: Talos's APIs, as a server, and the container runtime's,
-//! as a client. Needs the system's `protoc`.
+//! as a client. Needs `protoc`, or what `PROTOC` names.
 
 fn main() -> std::io::Result<()> {
     let (talos, own) = ("../../src/clusters/client/talos/wire", "src/machined/wire");

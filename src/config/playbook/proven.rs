@@ -15,28 +15,28 @@ use super::shipped;
 const KNOWN: &[(&str, Proof)] = &[
     (
         "restart-kubelet",
-        Proof::Drilled { test: "drill::back_off", often: "10 times in a row, and once in every `make test`" },
+        Proof::Drilled { test: "drill::back_off", often: "10 times in a row, and once in every `make test-lab`" },
     ),
     (
         "restart-apiserver",
-        Proof::Drilled { test: "playbooks::a_hung_api_server_is_restarted", often: "once in every `make test`" },
+        Proof::Drilled { test: "playbooks::a_hung_api_server_is_restarted", often: "once in every `make test-lab`" },
     ),
     (
         "release-vip",
         Proof::Drilled {
             test: "talos::real_nodes_stay_healthy_and_are_repaired",
-            often: "once in every `make test`, on real Talos",
+            often: "once in every `make test-lab`, on real Talos",
         },
     ),
     (
         "reclaim-space",
-        Proof::Drilled { test: "space::a_full_etcd_takes_writes_again", often: "once in every `make test`" },
+        Proof::Drilled { test: "space::a_full_etcd_takes_writes_again", often: "once in every `make test-lab`" },
     ),
     (
         "replace-corrupt-member",
         Proof::Drilled {
             test: "replace::a_corrupt_member_joins_anew_by_a_persons_word",
-            often: "once in every `make test`",
+            often: "once in every `make test-lab`",
         },
     ),
     ("prioritise-control-plane", Proof::Drilled { test: "drill::host_starved", often: BENEATH }),
@@ -52,7 +52,7 @@ const KNOWN: &[(&str, Proof)] = &[
 ];
 
 /// There the nodes' real components run in groups of processes, not in VMs.
-const BENEATH: &str = "once in every `make test`, on a stand-in for Proxmox VE";
+const BENEATH: &str = "once in every `make test-lab`, on a stand-in for Proxmox VE";
 
 /// The proof that this playbook works. Changes to its comments do not matter.
 pub(super) fn of(playbook: &Playbook, text: &str) -> Proof {

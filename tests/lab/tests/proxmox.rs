@@ -81,7 +81,7 @@ impl Drop for Alone {
     }
 }
 
-/// `make test` has fetched them; a person may run these tests alone.
+/// `make test-lab` has fetched them; a person may run these tests alone.
 fn judges() -> &'static [Program] {
     static JUDGES: OnceLock<Vec<Program>> = OnceLock::new();
     JUDGES.get_or_init(|| provide_proxmox_judges(&|line| eprintln!("lab: {line}")).unwrap())
