@@ -61,7 +61,7 @@ diagnose: build-tools ## play public and generated outages, and print how many g
 	@[ -n "$(CASES)" ] || $(TEST) --quiet --test simulation roots::
 
 check: policy lint doc ## the quick checks: format, licences, lints, documentation, unit tests, scenarios; no root, no Go
-	$(TEST) --lib --test scenarios --test tidy --test older
+	$(TEST) --lib --test scenarios --test cases --test tidy --test older
 
 doc: build-tools ## build the code's documentation; a warning is an error
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
@@ -91,7 +91,7 @@ nightly: ## what takes hours, by hand: the oldest Rust, the package, fresh seeds
 	$(MAKE) time-limits
 	$(MAKE) drill-ten
 	$(MAKE) healthy
-	$(MAKE) starved LONG=
+	CHECK_TIME_LIMITS=1 $(MAKE) starved LONG=
 	$(MAKE) bench
 
 fresh-seeds: SEED ?= $(shell date +%s)
@@ -127,8 +127,8 @@ policy: build-tools ## format, licences and sources of the dependencies: seconds
 	"$(TOOLS)/bin/cargo-deny" --offline check bans licenses sources || "$(TOOLS)/bin/cargo-deny" check bans licenses sources
 
 lint: build-tools ## clippy and shellcheck; a warning is an error
-	@deploy/setup.sh lint
-	shellcheck .ci/run deploy/*.sh
+	@if [ -n "$${CI:-}" ]; then deploy/setup.sh lint; fi
+	@if command -v shellcheck > /dev/null; then shellcheck .ci/run deploy/*.sh; else echo "skipped: needs shellcheck"; fi
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 
 lab-up: build ## raise the lab and leave it up

@@ -67,7 +67,7 @@ for package in "${packages[@]}"; do
   [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2> /dev/null || true)" = installed ] || missing+=("$package")
 done
 if [ "$purpose" = judges ]; then
-  # Where the system packages no browser, the dashboard's test fails, and says why.
+  # Where the system packages no browser, the dashboard's test is skipped.
   command -v chromium-headless-shell > /dev/null || command -v chromium > /dev/null || command -v google-chrome > /dev/null \
     || missing+=(chromium-headless-shell)
   command -v npm > /dev/null || missing+=(npm)

@@ -9,8 +9,8 @@ fn main() -> Result<(), String> {
     println!("cargo::rerun-if-env-changed=PROTOC");
     tonic_prost_build::configure().build_server(false).compile_protos(&protos, &[folder.to_owned()]).map_err(|error| {
         format!(
-            "{folder} was not compiled: {error}. protoc is in the package protobuf-compiler (Debian, Ubuntu) or protobuf \
-             (elsewhere), or is named by the variable PROTOC"
+            "{folder} was not compiled: {error}. Run `make build-tools`, or install protoc: the package is \
+             protobuf-compiler (Debian, Ubuntu) or protobuf (elsewhere)"
         )
     })
 }

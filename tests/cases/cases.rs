@@ -24,7 +24,7 @@ use score::Score;
 const ALL: [&str; 3] = ["kubernetes", "etcd", "talos"];
 
 /// The partial sets of credentials that the README describes.
-const USUAL_SETS: [&str; 3] = ["kubernetes etcd", "kubernetes", "talos"];
+const USUAL_SETS: [&str; 4] = ["kubernetes etcd talos", "kubernetes etcd", "kubernetes", "talos"];
 
 /// Whether cases are played with this partial set of credentials. `EVERY_CREDENTIAL_SET=1` asks for all of them.
 fn is_played(credentials: &str) -> bool {

@@ -22,7 +22,7 @@ fn a_safety_net_that_does_not_work_is_shown_until_it_works() {
         std::fs::write(stage.path(name), params.self_signed(&key).unwrap().pem()).unwrap();
     }
     std::fs::write(stage.path("url"), format!("http://127.0.0.1:{}/uuid", reserve_port())).unwrap();
-    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let other = TcpListener::bind(defib_harness::reserve_address()).unwrap();
     let (taken, metrics) = (other.local_addr().unwrap(), format!("127.0.0.1:{}", reserve_port()));
     stage.configure(&format!(
         "    kubernetes: {{ ca: new, certificate: new, key: key }}\n    \

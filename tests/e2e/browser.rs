@@ -28,6 +28,11 @@ pub(crate) struct Browser {
     _profile: tempfile::TempDir,
 }
 
+/// Whether a browser is installed. Skips the test otherwise.
+pub(crate) fn has_browser() -> bool {
+    defib_harness::has_any_program(&Vec::from_iter(PROGRAMS.split(' ')))
+}
+
 impl Browser {
     /// Opens a page of this size. What Chromium prints is in the test's output.
     pub(crate) fn open(stage: &Stage, width: u32, height: u32) -> Browser {

@@ -26,6 +26,9 @@ fn well() -> String {
 }
 
 pub(crate) fn in_a_browser(stage: &Stage) {
+    if !crate::browser::has_browser() {
+        return;
+    }
     let config = stage.config("dashboard", &[]);
     let daemon = stage.daemon(&config);
     await_that("the daemon started", SOON, || !daemon.records("start").is_empty());

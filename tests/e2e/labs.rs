@@ -126,13 +126,13 @@ impl Labs {
         }
         locked(&self.free).push(rig);
         let outcome = match &played {
-            Ok(()) => Outcome::Passed,
+            Ok(output) => Outcome::of_success(output),
             Err(failed) => Outcome::Failed(failed.message().unwrap_or_default().to_owned()),
         };
         let result = TestResult { name: case.to_owned(), outcome, duration: began.elapsed() };
         println!("{result}");
         result.report()?;
-        played.map_err(|_| "its output is above".into())
+        played.map(drop).map_err(|_| "its output is above".into())
     }
 
     /// A free one, if possible one that was raised as is wanted: another would be raised anew.
@@ -182,22 +182,19 @@ impl Rig {
         }
     }
 
-    fn play(&self, case: &str) -> Result<(), Failed> {
+    fn play(&self, case: &str) -> Result<String, Failed> {
         self.run(Command::new(std::env::current_exe().unwrap()).env(CASE, case))
     }
 
     /// What `defib-lab` does with this lab.
     fn lab(&self, what: &[&str]) -> Result<(), Failed> {
-        self.run(Command::new(defib_lab::program().unwrap()).args(what))
+        self.run(Command::new(defib_lab::program().unwrap()).args(what)).map(drop)
     }
 
-    /// What it says is shown where it fails.
-    fn run(&self, command: &mut Command) -> Result<(), Failed> {
+    /// Returns the command's output. If the command fails, the error has it.
+    fn run(&self, command: &mut Command) -> Result<String, Failed> {
         let ended = command.env(NAMED, &self.name).stdin(Stdio::null()).output().unwrap();
-        if ended.status.success() {
-            return Ok(());
-        }
         let said = [ended.stdout, ended.stderr].map(|said| String::from_utf8_lossy(&said).into_owned()).concat();
-        Err(format!("{}\n{said}", ended.status).into())
+        if ended.status.success() { Ok(said) } else { Err(format!("{}\n{said}", ended.status).into()) }
     }
 }

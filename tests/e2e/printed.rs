@@ -59,11 +59,12 @@ fn run(stage: &Stage, steps: fn(&Rule) -> &'static [&'static str], wanted: impl 
     let lines: BTreeSet<&str> =
         steps.iter().flat_map(|step| step.split('`').skip(1).step_by(2)).filter(|line| wanted(line)).collect();
     assert!(lines.len() > 5, "{lines:?}");
-    let clients = defib_lab::provide_clients(&|_| {}).unwrap().remove(0).path.with_file_name("");
+    let clients = defib_lab::provide_clients(&|_| {}).unwrap();
+    let folders: Vec<_> = clients.iter().map(|client| client.path.with_file_name("").display().to_string()).collect();
     for line in lines {
         let mut shell = stage.lab.command_in_ops(Path::new("/bin/bash")).unwrap();
         shell.args(["-o", "pipefail", "-c", line]);
-        shell.env("PATH", format!("{}:{}:/usr/bin:/bin", clients.display(), layout.program("").display()));
+        shell.env("PATH", format!("{}:{}:/usr/bin:/bin", folders.join(":"), layout.program("").display()));
         shell.envs([
             ("TALOSCONFIG", layout.talosconfig()),
             ("KUBECONFIG", layout.kubeconfig()),

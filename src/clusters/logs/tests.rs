@@ -257,7 +257,7 @@ fn idle_connections_end_only_those_of_their_own_sender() {
 
 #[test]
 fn a_port_that_is_taken_and_a_disk_that_refuses_are_reported_until_they_work() {
-    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let other = TcpListener::bind(defib_harness::reserve_address()).unwrap();
     let stage = Stage::at(other.local_addr().unwrap(), MIB);
     let complains = |of: &str| await_that(of, || stage.complaint().is_some_and(|why| why.contains(of)));
     let works = || stage.complaint().is_none() && stage.folder.received_since().unwrap().is_some();

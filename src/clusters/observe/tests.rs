@@ -230,8 +230,8 @@ async fn a_wish_for_what_is_under_way_is_asked_right_after() {
     let observer = Observer::new(&[cluster(&world, address.port())], &[], Clock::start());
     let clock = observer.clock();
     let mut running = start(observer);
-    let kind = ProbeKind::EtcdReadSerializable;
-    // Its first round comes within 400 ms and lasts 1.5 s. So it is under way at the second request at the latest.
+    // It lasts 3 s, and is scheduled once a minute. So the schedule alone gives no second answer while the test waits.
+    let kind = ProbeKind::ApiserverVersion;
     running.wishes.send((node(), kind)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     let wished = clock.tick();

@@ -9,5 +9,5 @@ mod time_limit;
 
 pub use ports::{reserve_address, reserve_port};
 pub use result::{Outcome, RESULTS_VARIABLE, TestResult};
-pub use skip::{SKIP_MARKER, has_program, has_root, is_ci, python_with};
+pub use skip::{has_any_program, has_program, has_root, is_ci, python_with};
 pub use time_limit::{checks_time_limits, nightly_time_limit};

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::skip::SKIP_MARKER;
+
 /// Names the file to which a suite that schedules its own tests appends their results, as JSON lines.
 pub const RESULTS_VARIABLE: &str = "DEFIB_TEST_RESULTS";
 
@@ -19,6 +21,14 @@ pub enum Outcome {
     Failed(String),
     /// The test did not run, for this reason.
     Skipped(String),
+}
+
+impl Outcome {
+    /// The outcome of a test whose process succeeded: skipped if its output says so, else passed.
+    pub fn of_success(output: &str) -> Outcome {
+        let reason = output.lines().find_map(|line| line.strip_prefix(SKIP_MARKER));
+        reason.map_or(Outcome::Passed, |reason| Outcome::Skipped(reason.to_owned()))
+    }
 }
 
 /// One test that has ended.

@@ -7,7 +7,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 /// The start of the line with which a test says that it is skipped. The reason follows.
-pub const SKIP_MARKER: &str = "SKIPPED: ";
+pub(crate) const SKIP_MARKER: &str = "SKIPPED: ";
 
 /// Whether the variable `CI` is set and not empty.
 pub fn is_ci() -> bool {
@@ -23,8 +23,15 @@ pub fn has_root() -> bool {
 /// Whether a program is on the PATH. Skips the test otherwise.
 #[must_use]
 pub fn has_program(name: &str) -> bool {
+    has_any_program(&[name])
+}
+
+/// Whether one of these programs is on the PATH. Skips the test otherwise.
+#[must_use]
+pub fn has_any_program(names: &[&str]) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    require(std::env::split_paths(&path).any(|folder| folder.join(name).is_file()), &format!("the program {name}"))
+    let is_there = std::env::split_paths(&path).any(|folder| names.iter().any(|name| folder.join(name).is_file()));
+    require(is_there, &format!("the program {}", names.join(" or ")))
 }
 
 /// Returns a Python interpreter that can import these modules, such as `"jsonschema, yaml"`. Skips the test if there is

@@ -11,7 +11,8 @@ use crate::client::kept::Kept;
 use crate::client::testing::{Authority, LOOPBACK, Server};
 use crate::client::tls::Files;
 
-const DEADLINE: Duration = Duration::from_millis(600);
+/// A TLS handshake takes about a hundredth of this.
+const DEADLINE: Duration = Duration::from_secs(2);
 
 /// A test's CA, its folder, and an etcd member that is asked with its credential.
 struct Bench {

@@ -21,7 +21,8 @@ use crate::client::tls::Files;
 use crate::observe::patience::Deadlines;
 use crate::observe::poll;
 
-const SHORT: Duration = Duration::from_millis(300);
+/// A deadline that a test waits for. A TLS handshake takes about a hundredth of it.
+const SHORT: Duration = Duration::from_secs(2);
 const LONG: Duration = Duration::from_secs(5);
 /// A probe with this deadline must end early, or its test never ends.
 const NEVER: Duration = Duration::from_secs(24 * 3_600);
@@ -215,17 +216,9 @@ async fn a_slow_drip_ends_at_the_deadline() {
     };
     let world = World::new();
     let (address, _) = world.serve(drip).await;
-    let mut within = SHORT;
-    loop {
-        let began = Instant::now();
-        let failure = failure(&world.client(address), within).await;
-        if failure == Failure::Timeout(Stage::Response) {
-            return defib_harness::nightly_time_limit(began.elapsed(), within * 3);
-        }
-        // On a busy machine the answer may take as long as a short deadline.
-        assert!(within < LONG, "{failure:?}");
-        within *= 4;
-    }
+    let began = Instant::now();
+    assert_eq!(failure(&world.client(address), SHORT).await, Failure::Timeout(Stage::Response));
+    defib_harness::nightly_time_limit(began.elapsed(), SHORT * 3);
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::process::{Child, ExitStatus};
 use std::time::{Duration, Instant};
 
-use defib_harness::{Outcome, RESULTS_VARIABLE, SKIP_MARKER, TestResult};
+use defib_harness::{Outcome, RESULTS_VARIABLE, TestResult};
 
 use crate::suite::Suite;
 
@@ -32,10 +32,7 @@ fn try_test(suite: &Suite, name: &str) -> io::Result<Outcome> {
     Ok(match status {
         None => Outcome::Failed(format!("{output}\nkilled after {} s", TEST_TIMEOUT.as_secs())),
         Some(status) if !status.success() => Outcome::Failed(format!("{output}\n{status}")),
-        Some(_) => match output.lines().find_map(|line| line.strip_prefix(SKIP_MARKER)) {
-            Some(reason) => Outcome::Skipped(reason.to_owned()),
-            None => Outcome::Passed,
-        },
+        Some(_) => Outcome::of_success(&output),
     })
 }
 

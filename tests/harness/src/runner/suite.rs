@@ -97,6 +97,8 @@ impl Suite {
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.executable);
         command.current_dir(&self.package_folder).stdin(Stdio::null());
+        // With one of these, the simulation would play something else than its tests.
+        command.env_remove("SEED").env_remove("SEEDS").env_remove("WITHOUT");
         let (variable, seed) = PROPTEST_SEED;
         if std::env::var_os(variable).is_none() {
             command.env(variable, seed);
