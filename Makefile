@@ -67,7 +67,7 @@ doc: build-tools ## build the code's documentation; a warning is an error
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps
 
 test-programs: build-tools
-	@echo "== building the tests (about 7 minutes the first time)"
+	@echo "== building the tests (about 6 minutes the first time)"
 	@mkdir -p target
 	@$(TEST) --no-run --message-format=json-render-diagnostics > $(TEST_MESSAGES)
 

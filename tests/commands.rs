@@ -34,11 +34,20 @@ const NO_CONNECTION: [(&str, &[&str]); 8] = [
     ("nc", &["Connection refused"]),
 ];
 
+/// Whether a word has a URL whose host is an IPv6 address without brackets. Not every build of kubectl rejects that.
+fn has_bare_ipv6_host(word: &str) -> bool {
+    let mut hosts = word.split("://").skip(1).filter_map(|rest| rest.split(['/', ',']).next());
+    hosts.any(|host| !host.starts_with('[') && host.matches(':').count() > 1)
+}
+
 /// Why a command is wrong.
 fn judge(room: &Room, words: &[String]) -> Result<(), String> {
     let program = words[0].as_str();
     if listed::PROGRAMS.contains(&program) {
         return listed::judge(words);
+    }
+    if let Some(url) = words.iter().find(|word| has_bare_ipv6_host(word)) {
+        return Err(format!("{url}: an IPv6 address in a URL needs brackets"));
     }
     let (code, said) = room.run(words);
     let unconnected = NO_CONNECTION

@@ -55,7 +55,7 @@ pub(super) const LAB: [Family; 3] = [
     Family {
         name: "etcd",
         version: "3.6.16",
-        usual: "half a minute",
+        usual: "a minute",
         module: include_str!("../../programs/etcd/go.mod"),
         sums: include_str!("../../programs/etcd/go.sum"),
         sources: &[],
@@ -113,7 +113,7 @@ pub(super) const LAB: [Family; 3] = [
 pub(super) const JUDGES: [Family; 1] = [Family {
     name: "Talos",
     version: "1.13.9",
-    usual: "ten minutes",
+    usual: "three minutes",
     module: include_str!("../../programs/talosctl/go.mod"),
     sums: include_str!("../../programs/talosctl/go.sum"),
     sources: &[],
@@ -147,7 +147,7 @@ pub(super) const CLIENTS: [Family; 3] = [
     Family {
         name: "cri-tools",
         version: "1.34.0",
-        usual: "two minutes",
+        usual: "a minute",
         module: include_str!("../../programs/clients/go.mod"),
         sums: include_str!("../../programs/clients/go.sum"),
         sources: &[],
@@ -182,7 +182,7 @@ pub(super) const TALOS: [Family; 2] = [
     Family {
         name: "Talos's machined",
         version: "1.13.9",
-        usual: "five minutes",
+        usual: "two minutes",
         module: include_str!("../../programs/machined/go.mod"),
         sums: include_str!("../../programs/machined/go.sum"),
         sources: &[],
@@ -207,7 +207,7 @@ pub(super) const TALOS: [Family; 2] = [
     Family {
         name: "containerd",
         version: "2.2.4",
-        usual: "three minutes",
+        usual: "a minute",
         module: include_str!("../../programs/containerd/go.mod"),
         sums: include_str!("../../programs/containerd/go.sum"),
         sources: &[("main.go", include_str!("../../programs/containerd/main.go"))],

@@ -255,7 +255,7 @@ impl Family {
         let output = std::fs::File::create(&log).map_err(file)?;
         let errors = output.try_clone().map_err(file)?;
         let what = format!("{} of {} {}", wanted.name, self.name, self.version);
-        say(&format!("building {what} from its Go module; once, all of {} takes about {}", self.name, self.usual));
+        say(&format!("building {what} from its Go module, once; about {1} for all of {0}", self.name, self.usual));
         let began = Instant::now();
         let mut child = Command::new(go)
             .current_dir(work)
