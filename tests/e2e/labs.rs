@@ -130,7 +130,8 @@ impl Labs {
             Err(failed) => Outcome::Failed(failed.message().unwrap_or_default().to_owned()),
         };
         let result = TestResult { name: case.to_owned(), outcome, duration: began.elapsed() };
-        println!("{result}");
+        // The test harness has begun a line with its own progress marks.
+        println!("\n{result}");
         result.report()?;
         played.map(drop).map_err(|_| "its output is above".into())
     }

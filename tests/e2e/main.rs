@@ -1,5 +1,5 @@
-//! End to end: defib against a control plane of real parts. Two labs serve every test; each is raised before its first,
-//! healed after each that broke something, and taken down after the last. No test needs another one before it.
+//! End to end: defib against a control plane of real parts. Three labs serve every test; each is raised before its
+//! first, healed after each that broke something, and taken down after the last. No test needs another one before it.
 //!
 //! `make test-lab` runs these tests. They need root: without it they are skipped, or fail if `CI` is set.
 
@@ -60,10 +60,12 @@ const QUIET: &[Case] = &[
     ("daemon::a_second_one_says_who_holds_the_journal", daemon::second),
 ];
 
+/// It waits for minutes with little CPU time, so it runs while real Talos boots, which needs much.
+const MOSTLY_IDLE: &[Case] = &[("drill::back_off", drill::back_off)];
+
 /// The lab is healed before each. The order only saves time: the longest come first, and a person's reboot late, for a
 /// guard lets no machine be rebooted within five minutes after another has booted, as the lab's do when it is raised.
 const CASES: &[Case] = &[
-    ("drill::back_off", drill::back_off),
     ("drill::lost_caller", drill::lost_caller),
     ("workers::half_of_two_hundred_are_lost", workers::half_of_two_hundred),
     ("replace::a_corrupt_member_joins_anew_by_a_persons_word", replace::joins_anew),
@@ -128,11 +130,11 @@ const ON_TALOS: &[Case] = &[
 /// Names the case that this process plays on the lab of `DEFIB_LAB`; without it, it has others play them all.
 const CASE: &str = "E2E_CASE";
 /// Cases mostly wait for a cluster, so each of so many labs plays one.
-const LABS: usize = 2;
+const LABS: usize = 3;
 
 fn main() {
     rustls::crypto::ring::default_provider().install_default().expect("no provider is installed yet");
-    let cases = || QUIET.iter().chain(ON_TALOS).chain(CASES).chain(ALONE).chain(ON_DISK).chain(WITH_WORKERS);
+    let cases = || [QUIET, ON_TALOS, MOSTLY_IDLE, CASES, ALONE, ON_DISK, WITH_WORKERS].into_iter().flatten();
     if let Ok(wanted) = std::env::var(CASE) {
         let (_, case) = cases().find(|(name, _)| *name == wanted).expect("the case exists");
         return case(&Stage { lab: Lab::attach().expect("its lab is up") });
@@ -147,6 +149,7 @@ fn main() {
         // First, because it is the longest.
         (ON_TALOS, Manner::NeedsTalos),
         (WITH_WORKERS, Manner::NeedsWorkers),
+        (MOSTLY_IDLE, Manner::Breaks),
         (QUIET, Manner::BreaksNothing),
         (CASES, Manner::Breaks),
         // Another lab plays the last of the others meanwhile.

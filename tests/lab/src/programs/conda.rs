@@ -1,7 +1,7 @@
 //! Installs prebuilt programs from conda-forge with `micromamba`. This takes seconds instead of minutes.
 //!
-//! Each package has a pinned version and its own prefix in the cache. A prefix counts as installed only when its marker
-//! file exists, so an interrupted installation starts again.
+//! Each environment has a pinned version and its own prefix in the cache. A prefix counts as installed only when its
+//! marker file exists, so an interrupted installation starts again.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -12,15 +12,16 @@ use crate::system::process::{on_path, run};
 /// The file that marks a complete installation.
 const INSTALLED_MARKER: &str = "installed";
 
-/// A package of conda-forge, in one version.
-pub(super) struct CondaPackage {
+/// Packages of conda-forge that are installed together, all in one version.
+pub(super) struct CondaEnvironment {
     pub(super) name: &'static str,
+    pub(super) packages: &'static [&'static str],
     pub(super) version: &'static str,
 }
 
-impl CondaPackage {
-    /// Returns the folder with the package's programs, and installs the package if necessary. Returns `None` if the
-    /// package is not installed and `micromamba` is not on the PATH.
+impl CondaEnvironment {
+    /// Returns the folder with the programs, and installs the packages if necessary. Returns `None` if they are not
+    /// installed and `micromamba` is not on the PATH.
     pub(super) fn provide(&self, say: &dyn Fn(&str)) -> Result<Option<PathBuf>, ProgramsError> {
         let folder = cache_folder()?.join(format!("{}-{}", self.name, self.version));
         let (prefix, marker) = (folder.join("prefix"), folder.join(INSTALLED_MARKER));
@@ -47,9 +48,10 @@ impl CondaPackage {
     /// micromamba keeps its downloads in `folder`, too, and not in the user's own root prefix.
     fn install(&self, micromamba: &Path, folder: &Path, prefix: &Path) -> Result<(), ProgramsError> {
         let (root, prefix) = (folder.to_string_lossy(), prefix.to_string_lossy());
-        let package = format!("{}={}", self.name, self.version);
+        let packages: Vec<String> = self.packages.iter().map(|name| format!("{name}={}", self.version)).collect();
         let options = ["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge"];
-        let arguments = [&options[..], &["--root-prefix", &root, "--prefix", &prefix, &package]].concat();
+        let mut arguments = [&options[..], &["--root-prefix", &root, "--prefix", &prefix]].concat();
+        arguments.extend(packages.iter().map(String::as_str));
         run(&micromamba.to_string_lossy(), &arguments).map(drop).map_err(ProgramsError::Conda)
     }
 }

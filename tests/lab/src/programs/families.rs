@@ -1,6 +1,6 @@
 //! Which programs the lab builds, from which modules: pinned by version, and by the hashes in each `go.sum`.
 
-use super::conda::CondaPackage;
+use super::conda::CondaEnvironment;
 
 /// Programs that are built together.
 pub(super) struct Family {
@@ -21,8 +21,8 @@ pub(super) struct Family {
     pub(super) programs: &'static [Wanted],
     /// What may be taken from where somebody has it; none where only the pinned build will do.
     pub(super) elsewhere: Option<Elsewhere>,
-    /// The package of conda-forge that has all of these programs, if there is one.
-    pub(super) conda: Option<CondaPackage>,
+    /// The packages of conda-forge that have these programs, if there are any.
+    pub(super) conda: Option<CondaEnvironment>,
 }
 
 /// Which versions the lab is written for, and the same in words.
@@ -47,8 +47,11 @@ impl Wanted {
 const KUBERNETES_FLAGS: &str = "-s -w -X k8s.io/component-base/version.gitVersion=v1.34.4 \
     -X k8s.io/component-base/version.gitMajor=1 -X k8s.io/component-base/version.gitMinor=34";
 
-/// It depends on the packages with the kubelet, kubeadm and kubectl, in the same version.
-const CONDA_KUBERNETES: CondaPackage = CondaPackage { name: "kubernetes-server", version: "1.34.3" };
+const CONDA_KUBERNETES: CondaEnvironment = CondaEnvironment {
+    name: "kubernetes",
+    packages: &["kubernetes-server", "kubernetes-node", "kubernetes-client"],
+    version: "1.34.3",
+};
 
 /// What every lab needs.
 pub(super) const LAB: [Family; 3] = [

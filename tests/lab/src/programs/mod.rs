@@ -60,6 +60,9 @@ pub enum ProgramsError {
         /// Go's own words.
         log: PathBuf,
     },
+    /// An installation lacks one of its programs.
+    #[error("{} is missing: delete its folder in the cache, and try again", .0.display())]
+    Missing(PathBuf),
     /// micromamba did not install a package.
     #[error("cannot install from conda-forge: {0}")]
     Conda(ProcessError),
@@ -133,6 +136,10 @@ fn provide_of(families: &[Family], say: &dyn Fn(&str)) -> Result<Vec<Program>, P
                     }
                 }
             };
+            // Otherwise a test could find a program of the same name on the PATH, and judge by that.
+            if !program.path.is_file() {
+                return Err(ProgramsError::Missing(program.path));
+            }
             say(&format!("{} {} from {} ({})", program.name, program.version, program.from, program.path.display()));
             all.push(program);
         }
@@ -151,9 +158,11 @@ struct Installation {
 impl Family {
     /// Installs the programs from conda-forge if possible. Otherwise builds them with Go.
     fn install(&self, say: &dyn Fn(&str)) -> Result<Installation, ProgramsError> {
-        if let Some(package) = &self.conda {
-            match package.provide(say) {
-                Ok(Some(folder)) => return Ok(Installation { folder, version: package.version, from: "conda-forge" }),
+        if let Some(environment) = &self.conda {
+            match environment.provide(say) {
+                Ok(Some(folder)) => {
+                    return Ok(Installation { folder, version: environment.version, from: "conda-forge" });
+                }
                 Ok(None) => {}
                 Err(error) => say(&format!("{error}; using Go instead")),
             }
