@@ -15,7 +15,7 @@ use defib_engine::observation::{CONTROLLER_MANAGER, Facts, Failure, Path, Seen, 
 use defib_lab::layout::TALOS_PORT;
 use defib_lab::{Fault, Node, Part};
 
-use crate::support::Stage;
+use crate::support::{Stage, await_that};
 
 pub(crate) const WITHIN: Duration = Duration::from_secs(10);
 
@@ -121,8 +121,12 @@ async fn kubelet(talos: &Talos) -> String {
 /// Waits until Talos says this of the kubelet.
 pub(crate) async fn until_kubelet(talos: &Talos, state: &str) {
     let since = std::time::Instant::now();
-    while kubelet(talos).await != state {
-        assert!(since.elapsed() < Duration::from_secs(60), "the kubelet does not become {state}");
+    loop {
+        let current = kubelet(talos).await;
+        if current == state {
+            return;
+        }
+        assert!(since.elapsed() < Duration::from_secs(60), "the kubelet is {current}, and does not become {state}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -135,14 +139,30 @@ pub(crate) async fn restart_and_leave(caller: &Talos, watcher: &Talos) {
     }
 }
 
+/// How many calls of `ServiceRestart` a node has logged. Real and simulated Talos log a call when it has ended.
+fn ended_restarts(stage: &Stage, node: Node) -> usize {
+    let is_real_talos = stage.lab.layout().program("machined").exists();
+    if is_real_talos {
+        let log = stage.lab.talosctl(node, &["logs", "machined"]).unwrap();
+        log.lines().filter(|line| line.contains("/ServiceRestart] ") && line.contains(" unary ")).count()
+    } else {
+        stage.lab.call_log(node).unwrap().iter().filter(|call| call.rpc == "ServiceRestart").count()
+    }
+}
+
 /// Leaves a node's kubelet stopped, by a restart whose caller goes away.
 pub(crate) fn leave_kubelet_stopped(stage: &Stage, node: Node) {
     // A kubelet that stands still ends by SIGKILL alone, after 10 s: time enough to go away.
     let fault = Fault::Hang(node, Some(Part::Kubelet));
+    let restarts_before = ended_restarts(stage, node);
     stage.lab.break_(fault).unwrap();
     stage.in_ops(async || {
         restart_and_leave(&talos(stage, node, "lab"), &talos(stage, node, "lab")).await;
         // Every connection ends with this runtime, as with a process that dies.
+    });
+    // If the kubelet exits before Talos notices that its caller is gone, Talos starts the kubelet again.
+    await_that("Talos has cancelled the restart", Duration::from_secs(60), || {
+        ended_restarts(stage, node) > restarts_before
     });
     stage.lab.mend(fault).unwrap();
     stage.in_ops(async || until_kubelet(&talos(stage, node, "lab"), "Finished").await);
