@@ -60,11 +60,11 @@ as_root=()
 [ "$(id -u)" = 0 ] || as_root=(sudo -E)
 mkdir -p target
 : > "$log"
-echo "== building defib, etcd and Kubernetes: some minutes the first time. Log: $log"
+echo "== building what is missing (the first time: 6 to 10 minutes). Log: $log"
 logged make demo-programs
 "${as_root[@]}" rm -rf target/demo
 
-echo "== three real control-plane nodes on this machine; only Talos's API and kube-vip are simulated"
+echo "== three real control-plane nodes; only Talos's API and kube-vip are simulated"
 echo
 if [ -n "${KEEP:-}" ]; then
   trap 'echo "the demo did not start; remove what is left with: make demo-down" >&2' ERR

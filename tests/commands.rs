@@ -34,7 +34,7 @@ const NO_CONNECTION: [(&str, &[&str]); 8] = [
     ("nc", &["Connection refused"]),
 ];
 
-/// Whether a word has a URL whose host is an IPv6 address without brackets. Not every build of kubectl rejects that.
+/// Whether a word has a URL whose host is an IPv6 address without brackets. Not every version of kubectl rejects that.
 fn has_bare_ipv6_host(word: &str) -> bool {
     let mut hosts = word.split("://").skip(1).filter_map(|rest| rest.split(['/', ',']).next());
     hosts.any(|host| !host.starts_with('[') && host.matches(':').count() > 1)
