@@ -14,6 +14,7 @@ use defib_engine::event::Event;
 use defib_engine::observation::{CONTROLLER_MANAGER, Facts, Failure, Path, Seen, Stage as Phase, Why};
 use defib_lab::layout::TALOS_PORT;
 use defib_lab::{Fault, Node, Part};
+use nix::sys::signal::Signal;
 
 use crate::support::{Stage, await_that};
 
@@ -152,10 +153,10 @@ fn ended_restarts(stage: &Stage, node: Node) -> usize {
 
 /// Leaves a node's kubelet stopped, by a restart whose caller goes away.
 pub(crate) fn leave_kubelet_stopped(stage: &Stage, node: Node) {
-    // A kubelet that stands still ends by SIGKILL alone, after 10 s: time enough to go away.
-    let fault = Fault::Hang(node, Some(Part::Kubelet));
+    // A stopped kubelet exits only by SIGKILL, after 10 s, which leaves the caller time to disconnect. A frozen cgroup
+    // would not do: runc 1.1 thaws it when it sends SIGTERM.
     let restarts_before = ended_restarts(stage, node);
-    stage.lab.break_(fault).unwrap();
+    stage.lab.signal(node, Part::Kubelet, Signal::SIGSTOP).unwrap();
     stage.in_ops(async || {
         restart_and_leave(&talos(stage, node, "lab"), &talos(stage, node, "lab")).await;
         // Every connection ends with this runtime, as with a process that dies.
@@ -164,7 +165,9 @@ pub(crate) fn leave_kubelet_stopped(stage: &Stage, node: Node) {
     await_that("Talos has cancelled the restart", Duration::from_secs(60), || {
         ended_restarts(stage, node) > restarts_before
     });
-    stage.lab.mend(fault).unwrap();
+    if let Err(error) = stage.lab.signal(node, Part::Kubelet, Signal::SIGCONT) {
+        assert!(!stage.lab.runs(node, Part::Kubelet), "{error}");
+    }
     stage.in_ops(async || until_kubelet(&talos(stage, node, "lab"), "Finished").await);
 }
 

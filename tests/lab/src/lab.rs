@@ -309,7 +309,7 @@ impl Lab {
     }
 
     /// Sends a signal to a part's processes.
-    pub(crate) fn signal(&self, node: Node, part: Part, signal: Signal) -> Result<(), LabError> {
+    pub fn signal(&self, node: Node, part: Part, signal: Signal) -> Result<(), LabError> {
         Ok(fault::signal(part, node, &self.cgroups, signal)?)
     }
 

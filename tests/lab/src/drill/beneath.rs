@@ -99,6 +99,9 @@ pub(super) fn done(before: &Guests, after: &Guests, at: UnixMs) -> Vec<Call> {
 pub(super) fn judge(evidence: &Evidence) -> Verdict {
     let mut verdict = judge::judge(evidence);
     if evidence.expected.is_some() {
+        // On a fast machine, defib repairs before the VIP's lease expires.
+        let during_starvation = || judge::root_between(&evidence.journal, CAUSE, evidence.first_fault, evidence.relief);
+        verdict.root = verdict.root.or_else(during_starvation);
         verdict.violations.extend(named(&evidence.journal, evidence.first_fault).err());
         for (_, record) in &evidence.journal.records {
             if let Record::Run(run) = record
@@ -125,7 +128,7 @@ fn named(journal: &Journal, from: UnixMs) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::journal::{Incident, Run};
+    use super::super::journal::{Incident, Named, Run};
     use super::*;
 
     const USUAL: Guest = Guest { share: Some(100), boots: 1 };
@@ -145,7 +148,8 @@ mod tests {
     #[test]
     fn the_cause_is_known_soon_and_every_run_helps() {
         let judged = |known_ms: u64, end: &str| {
-            let incident = Incident { incident: "I-1".into(), root: Some(CAUSE.into()), ..Incident::default() };
+            let (root, findings) = (Some(CAUSE.into()), vec![Named { finding: CAUSE.into() }]);
+            let incident = Incident { incident: "I-1".into(), root, findings, ..Incident::default() };
             let run = Run { run: "R-1".into(), state: end.into() };
             let records = vec![(1_000 + known_ms, Record::Incident(incident)), (60_000, Record::Run(run))];
             let evidence = Evidence {
@@ -162,6 +166,7 @@ mod tests {
             judge(&evidence)
         };
         assert!(judged(30_000, "recovered").ok);
+        assert_eq!(judged(1, "recovered").root.as_deref(), Some(CAUSE), "the VIP was never lost");
         assert_eq!(judged(30_001, "told").violations.len(), 1);
         assert_eq!(judged(1, "failed").violations, ["the run R-1 ended as failed"]);
     }

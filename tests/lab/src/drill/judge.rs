@@ -96,7 +96,8 @@ pub struct Verdict {
     /// Service was restored as the drill expects.
     pub ok: bool,
     /// The root of the incident that held `vip-lost`, as it stood for most of the time from the end of the contention
-    /// until service was restored: findings of what ended take moments to close, and a repair takes causes away.
+    /// until service was restored: findings of what ended take moments to close, and a repair takes causes away. If
+    /// defib relieved a starved host before the VIP was lost: the root during the starvation.
     pub root: Option<String>,
     /// From the first fault to the first finding raised.
     pub detected_ms: Option<u64>,
@@ -190,7 +191,7 @@ pub(super) fn judge(evidence: &Evidence) -> Verdict {
     Verdict {
         drill: evidence.drill.to_owned(),
         ok: violations.is_empty() && evidence.api_ready.is_some() && evidence.restored.is_some(),
-        root: root_between(&evidence.journal, evidence.relief, evidence.restored.unwrap_or(UnixMs::MAX)),
+        root: root_between(&evidence.journal, SUBJECT, evidence.relief, evidence.restored.unwrap_or(UnixMs::MAX)),
         detected_ms: detected(&evidence.journal, evidence.first_fault).map(|at| at - evidence.first_fault),
         acted_ms: acted.map(|call| signed(call.at) - signed(evidence.relief)),
         api_ready_ms,
@@ -273,9 +274,9 @@ pub(super) fn detected(journal: &Journal, from: UnixMs) -> Option<UnixMs> {
 
 /// The root of the incident that held the subject, as it stood for most of this time; the last one if there is no such
 /// time. A root that was named before it counts from its begin.
-pub(super) fn root_between(journal: &Journal, from: UnixMs, until: UnixMs) -> Option<String> {
+pub(super) fn root_between(journal: &Journal, subject: &str, from: UnixMs, until: UnixMs) -> Option<String> {
     let held = |record: &Record| match record {
-        Record::Incident(one) if one.findings.iter().any(|named| named.finding == SUBJECT) => one.root.clone(),
+        Record::Incident(one) if one.findings.iter().any(|named| named.finding == subject) => one.root.clone(),
         _ => None,
     };
     let named = journal.records.iter().filter(|(at, _)| *at < until);

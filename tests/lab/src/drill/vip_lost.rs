@@ -126,7 +126,7 @@ fn judge(times: Times, before: &Seen, after: &Seen, journal: &Journal, actions: 
     Verdict {
         drill: NAME.to_owned(),
         ok: violations.is_empty(),
-        root: judge::root_between(journal, times.first_fault, times.restored),
+        root: judge::root_between(journal, judge::SUBJECT, times.first_fault, times.restored),
         detected_ms: since(finding, Some(times.first_fault)),
         acted_ms: None,
         api_ready_ms: None,
