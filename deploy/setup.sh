@@ -4,8 +4,8 @@
 #   build    a Protocol Buffers compiler. Needs no root, and works on every system
 #   lint     shellcheck
 #   lab      what the lab runs: containerd, runc and network tools
-#   judges   what only tests run: Prometheus, Alertmanager, a JSON Schema validator, a browser, npm, pip, and the
-#            programs whose commands defib prints
+#   judges   what only tests run: Prometheus, Alertmanager, HAProxy, a JSON Schema validator, a browser, npm, pip,
+#            and the programs whose commands defib prints
 #   dist     what makes the packages
 #   install  what tests the packages
 #
@@ -51,7 +51,7 @@ case $purpose in
     packages=(systemd-container debootstrap podman runc qemu-user-static curl python3) ;;
   judges)
     packages=(prometheus prometheus-alertmanager python3-jsonschema python3-yaml python3-pip
-      systemd netcat-openbsd iputils-ping tcpdump sysstat procps) ;;
+      systemd netcat-openbsd iputils-ping tcpdump sysstat procps haproxy) ;;
   lab)
     needs_go="its etcd and what it has of Talos are built by Go 1.26.6 or newer"
     command -v go > /dev/null || fail "$needs_go, which is missing"
@@ -92,8 +92,8 @@ for index in "${!missing[@]}"; do
 done
 # A service that starts by itself is of no use here: the lab runs a containerd a node.
 "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" > /dev/null
-# The tests run a Prometheus and an Alertmanager of their own.
-for service in prometheus prometheus-alertmanager; do
+# The tests run a Prometheus, an Alertmanager and an HAProxy of their own.
+for service in prometheus prometheus-alertmanager haproxy; do
   if [[ " ${missing[*]} " = *" $service "* ]] && [ -d /run/systemd/system ]; then
     "${as_root[@]}" systemctl disable --now --quiet "$service"
   fi

@@ -75,6 +75,7 @@ pub fn settings(config: &Config, playbooks: Vec<Playbook>) -> Settings {
         not_armed: in_vain(cluster, &playbooks).collect(),
         maintenance: cluster.maintenance.clone(),
         thresholds: cluster.thresholds.clone(),
+        vip_provider: cluster.vip.as_ref().and_then(|vip| vip.provider),
     };
     Settings {
         mode: config.mode,
@@ -202,7 +203,7 @@ pub(crate) fn watched(cluster: &Cluster, beside: bool) -> Watched {
             .iter()
             .map(|node| SocketAddr::new(node.address, cluster.ports.apiserver).to_string())
             .collect(),
-        vip: cluster.vip.map(|vip| vip.to_string()),
+        vip: cluster.vip.as_ref().map(ToString::to_string),
         talos: cluster.gives(Needs::Talos),
         armed: Vec::new(),
         beside,

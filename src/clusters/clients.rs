@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_config::{Cluster, Node};
+use defib_config::{Cluster, Node, Vip};
 use defib_engine::observation::{ProbeKind, Target};
 use tokio::sync::mpsc;
 
 use crate::client::cluster_api::Management;
 use crate::client::credential::for_kubernetes;
 use crate::client::disconnect::OnDisconnect;
+use crate::client::endpoint::ControlPlaneEndpoint;
 use crate::client::etcd::Member;
 use crate::client::exposition::Exposition;
 use crate::client::kept::Kept;
@@ -51,8 +52,8 @@ pub struct ClusterClients {
     pub hypervisor: Option<Arc<dyn Driver>>,
     /// Its objects in Cluster API.
     pub cluster_api: Option<Arc<Management>>,
-    /// The API server that answers at its VIP.
-    pub vip: Option<Arc<Kubernetes>>,
+    /// Its control plane endpoint.
+    pub vip: Option<Arc<ControlPlaneEndpoint>>,
     /// The clients of each node, by the node's name.
     pub nodes: BTreeMap<String, NodeClients>,
 }
@@ -138,8 +139,7 @@ impl ClusterClients {
         let kubernetes = cluster.kubernetes.as_ref().map(|access| Arc::new(for_kubernetes(access)));
         let etcd = cluster.etcd.as_ref().map(|credential| Arc::new(Kept::new(Files::new(credential))));
         let talos = cluster.talos.as_ref().map(|talos| Arc::new(Kept::new(Credential::new(talos))));
-        let vip = cluster.vip.zip(kubernetes.as_ref());
-        let vip = vip.map(|(address, credential)| Arc::new(Kubernetes::new(address, Arc::clone(credential))));
+        let vip = ControlPlaneEndpoint::new(cluster, kubernetes.clone()).map(Arc::new);
         let mut clients = ClusterClients {
             config: cluster.clone(),
             kubernetes,
@@ -179,7 +179,7 @@ impl ClusterClients {
             let client = Member::new(Arc::clone(credential), at(cluster.ports.etcd));
             Arc::new(client.on_disconnect(suspects(ProbeKind::EtcdStatus)))
         };
-        let vip = cluster.vip.map(|vip| vip.ip());
+        let vip = cluster.vip.as_ref().and_then(Vip::ip);
         let talos = |credential: &Arc<Kept>| {
             Arc::new(Talos::new(Arc::clone(credential), at(cluster.ports.talos)).called(&node.name).with_vip(vip))
         };

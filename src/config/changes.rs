@@ -58,7 +58,8 @@ impl Cluster {
         let machines = |cluster: &Cluster| -> Vec<_> {
             cluster.nodes.iter().map(|node| (node.name.clone(), node.address)).collect()
         };
-        (machines(self), self.vip, self.ports) == (machines(other), other.vip, other.ports)
+        let endpoint = |cluster: &Cluster| cluster.vip.as_ref().map(|vip| vip.address.clone());
+        (machines(self), endpoint(self), self.ports) == (machines(other), endpoint(other), other.ports)
     }
 
     /// Whether the probes stay the same. The allowed actions may differ.

@@ -6,13 +6,14 @@ use std::path::Path;
 use defib_base::yaml::{self, Map, Place, Walk};
 use defib_engine::threshold::Thresholds;
 
-use super::fields::{path, single, socket};
+use super::fields::{path, single};
 use super::hypervisors::Named;
 use super::keys::{self, names};
 use super::lifeline::{self, Places};
 use super::maintenance;
 use super::snapshots;
 use super::thresholds;
+use super::vip::{self, Vip};
 use super::{Cluster, ClusterApi, Credential, EtcdMetrics, Hypervisor, KubeconfigUser, Kubernetes, Node, Ports, Talos};
 
 /// With more voters etcd is slower and no safer.
@@ -59,8 +60,8 @@ pub(super) fn read(walk: &Walk<'_>, node: &yaml::Node, whole: &Whole<'_>) -> Opt
     let name_node = walk.required(&map, "name");
     let name = name_node.and_then(|node| walk.name(node, "cluster name"));
     let vip_node = map.get("vip");
-    let vip = vip_node.and_then(|node| socket(walk, node, "vip", Some(PORTS.apiserver)));
-    let taken = vip.zip(vip_node.map(|node| node.place));
+    let vip = vip::read(walk, &map, PORTS.apiserver);
+    let taken = vip.as_ref().and_then(Vip::socket).zip(vip_node.map(|node| node.place));
     let beneath = map.get("hypervisor").and_then(|node| hypervisor(walk, node, hypervisors));
     let placed = walk.required(&map, "nodes").map_or_else(Vec::new, |node| nodes(walk, node, taken));
     let vms = vms(walk, &map, beneath.as_ref(), &placed);

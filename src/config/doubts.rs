@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use super::{Cluster, Config, Node};
+use super::{Cluster, Config, Node, Vip};
 
 impl Config {
     /// A warning for each doubt, with what to do.
@@ -28,7 +28,7 @@ fn shared(clusters: &[Cluster]) -> Vec<String> {
     for cluster in clusters {
         let ports = [cluster.ports.apiserver, cluster.ports.etcd];
         let servers = |node: &Node| ports.map(|port| SocketAddr::new(node.address, port));
-        for server in cluster.vip.into_iter().chain(cluster.nodes.iter().flat_map(servers)) {
+        for server in cluster.vip.iter().filter_map(Vip::socket).chain(cluster.nodes.iter().flat_map(servers)) {
             let (name, owner) = (&cluster.name, *owners.entry(server).or_insert(&cluster.name));
             if owner != name && pairs.insert((owner, name)) {
                 told.push(format!(

@@ -22,7 +22,7 @@ pub(super) fn socket(walk: &Walk<'_>, node: &Node, what: &str, port: Option<u16>
     let text = walk.text(node, what)?;
     let bare = || port.and_then(|port| Some(SocketAddr::new(text.parse().ok()?, port)));
     let form = match port {
-        Some(_) => "an address such as 192.0.2.1 or 192.0.2.1:6443",
+        Some(_) => "an address such as 192.0.2.1, 192.0.2.1:6443 or api.example.org",
         None => "an address with a port such as 192.0.2.1:9",
     };
     let address = canonical(bare().map_or_else(|| walk.parse(node, what, form), Some)?);

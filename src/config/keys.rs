@@ -3,7 +3,7 @@
 //! The reader takes the names from here, and the schema takes everything. The tables in `docs/configuration.md` are
 //! made from the schema. So all three know the same keys.
 
-use super::{cluster, hypervisors, lifeline, logs, maintenance, metrics, notify, read, snapshots};
+use super::{cluster, hypervisors, lifeline, logs, maintenance, metrics, notify, read, snapshots, vip};
 
 /// A key of a map.
 pub(super) struct Key {
@@ -231,7 +231,12 @@ pub(super) const CLUSTER: &[Key] = &[
     key(
         "vip",
         Text,
-        "the VIP of the API servers, with port 6443 if you write none. Clusters may share its address, each with its own port",
+        "the control plane endpoint as your kubeconfig has it: a floating address, a load balancer or a DNS name. Without a port it has the one that kubeadm publishes, or 6443. Clusters may share its address, each with its own port",
+    ),
+    key(
+        "vip-provider",
+        Word(|| vip::PROVIDERS.map(|(word, _)| word).to_vec()),
+        "what provides `vip`. Behind a `load-balancer` defib draws no conclusion about a node that holds the address; detected if left out",
     ),
     key("arm", List(&Name, cluster::ARM_MAX), "playbooks that may run, of those that were tested on real components"),
     key(

@@ -22,6 +22,7 @@ mod schema;
 mod snapshots;
 mod sources;
 mod thresholds;
+mod vip;
 mod zone;
 
 #[cfg(test)]
@@ -48,6 +49,7 @@ pub use read::{Armed, Draft, in_spite_of_mistakes, read, read_without_clusters, 
 pub use schema::schema;
 pub use snapshots::Schedule;
 pub use thresholds::set as set_threshold;
+pub use vip::{Vip, VipAddress};
 
 /// A whole `defib.yaml`, validated.
 #[derive(Clone, Debug)]
@@ -89,8 +91,8 @@ pub struct Config {
 pub struct Cluster {
     /// Its name, unique in the file.
     pub name: String,
-    /// Its VIP with the API servers' port, if it has one.
-    pub vip: Option<SocketAddr>,
+    /// Its control plane endpoint, if it has one.
+    pub vip: Option<Vip>,
     /// Its control-plane nodes; 1 to 9, names and addresses unique.
     pub nodes: Vec<Node>,
     /// The ports of every node.

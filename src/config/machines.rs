@@ -42,7 +42,7 @@ struct Owned {
 /// Every address of a cluster.
 fn addresses(read: &Read) -> impl Iterator<Item = Owned> {
     let cluster = &read.cluster;
-    let vip = cluster.vip.zip(read.vip_place);
+    let vip = cluster.vip.as_ref().and_then(super::Vip::socket).zip(read.vip_place);
     let vip = vip.map(|(address, place)| Owned { address, identity: address, what: "vip".to_owned(), place });
     let node = |(node, place): (&super::Node, &Place)| Owned {
         address: SocketAddr::new(node.address, cluster.ports.apiserver),

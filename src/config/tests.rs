@@ -63,7 +63,7 @@ fn a_whole_file_is_read() {
     assert_eq!(config.names, ["ops.example"]);
     assert_eq!(config.canaries, ["192.0.2.254:9".parse().unwrap()]);
     let [lab, home] = config.clusters.as_slice() else { unreachable!() };
-    assert_eq!(lab.vip.unwrap().to_string(), "192.0.2.100:6443");
+    assert_eq!(lab.vip.as_ref().unwrap().to_string(), "192.0.2.100:6443");
     assert_eq!((lab.ports.apiserver, lab.ports.etcd, lab.ports.talos), (6443, 2479, 50000));
     assert_eq!(lab.arm, ["restart-kubelet"]);
     assert_eq!((lab.nodes[1].name.as_str(), lab.nodes[1].address.to_string().as_str()), ("cp2", "192.0.2.2"));
@@ -72,7 +72,7 @@ fn a_whole_file_is_read() {
     assert_eq!(kubernetes.key, Path::new("/etc/b.key"));
     assert!(lab.etcd.is_none());
     assert_eq!(lab.talos.as_ref().unwrap().context.as_deref(), Some("lab"));
-    assert_eq!((home.vip, home.arm.len()), (None, 0));
+    assert_eq!((&home.vip, home.arm.len()), (&None, 0));
 }
 
 /// A service may not write to /etc, and the same file must also work in other folders.

@@ -61,7 +61,7 @@ fn tell(senders: &Senders, config: &Config, hub: &Hub) {
     };
     senders.found(config.clusters.iter().flat_map(workers));
     let holder = |cluster: &Cluster| {
-        Some((cluster.name.clone(), hub.latest(&cluster.name).1?.vip_holder.clone()?, cluster.vip?.ip()))
+        Some((cluster.name.clone(), hub.latest(&cluster.name).1?.vip_holder.clone()?, cluster.vip.as_ref()?.ip()?))
     };
     senders.vips(config.clusters.iter().filter_map(holder));
 }

@@ -40,6 +40,6 @@ pub(super) fn started(settings: &Settings) -> Start {
 
 /// `prod (3 nodes, vip 192.0.2.100:6443)`.
 pub(super) fn cluster_words(cluster: &Cluster) -> String {
-    let vip = cluster.vip.map_or_else(|| "no vip".to_owned(), |vip| format!("vip {vip}"));
+    let vip = cluster.vip.as_ref().map_or_else(|| "no vip".to_owned(), |vip| format!("vip {vip}"));
     format!("{} ({} nodes, {vip})", cluster.name, cluster.nodes.len())
 }

@@ -469,6 +469,7 @@ impl Cluster {
             harm: self.past.breaker.harm().cloned(),
             pauses: self.desk.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
             vip_holder: self.view(poll).vip_holder().cloned(),
+            load_balancer_port: self.view(poll).load_balancer_port(),
             route: self.router.route().clone(),
             figures: figures::of(&self.view(poll)),
             workers: self.view(poll).workers().ok().cloned(),

@@ -101,6 +101,8 @@ pub enum Path {
     Direct,
     /// At the cluster's VIP.
     Vip,
+    /// Through the load balancer at this port of the cluster's endpoint. Any node may answer.
+    LoadBalancer(u16),
     /// Through the machine's Talos API, at the node's own address.
     Talos,
     /// Through the hypervisor of the node, which answers even if the node does not.

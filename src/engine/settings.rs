@@ -32,6 +32,19 @@ impl fmt::Display for Mode {
     }
 }
 
+/// What provides the control plane endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VipProvider {
+    /// Talos moves a floating address.
+    Talos,
+    /// kube-vip moves a floating address.
+    KubeVip,
+    /// keepalived, or another program that defib does not restart, moves a floating address.
+    Keepalived,
+    /// A load balancer forwards to the API servers.
+    LoadBalancer,
+}
+
 /// The settings of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSettings {
@@ -48,4 +61,6 @@ pub struct ClusterSettings {
     pub maintenance: Vec<Maintenance>,
     /// Changed thresholds and waiting times of findings.
     pub thresholds: Thresholds,
+    /// What provides the control plane endpoint; `None`: the configuration does not say.
+    pub vip_provider: Option<VipProvider>,
 }

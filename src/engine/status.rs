@@ -58,6 +58,8 @@ pub struct Status {
     pub pauses: Vec<Pause>,
     /// The node that holds the VIP, by its certificate; `None`: no node answers there, or it is unknown.
     pub vip_holder: Option<NodeName>,
+    /// The port of the control plane endpoint, if the endpoint is a load balancer.
+    pub load_balancer_port: Option<u16>,
     /// How to reach the API servers.
     pub route: Route,
     /// The figures of every node. They are all `None` for a node that was never asked.

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::observation::{
     APISERVER, CONTROLLER_MANAGER, Container, CpuTimes, EtcdMetrics, EtcdStatus, Facts, Failure, Histogram, NodeName,
-    Observation, SCHEDULER, Seen, TalosMachine, Target, Vip, VirtualMachine, VmState,
+    Observation, Path, ProbeKind, SCHEDULER, Seen, TalosMachine, Target, Vip, VirtualMachine, VmState,
 };
 use crate::quantile::quantile;
 use crate::time::Tick;
@@ -49,6 +49,8 @@ pub struct Windows {
     holders: VecDeque<(Tick, String)>,
     certificates: BTreeMap<NodeName, String>,
     ready_since: BTreeMap<NodeName, Tick>,
+    /// Whether each API server was ready at its last probe, and when that last changed.
+    readiness: BTreeMap<NodeName, (bool, Option<Tick>)>,
     /// When the VIP last led to a closed port, or to an API server that was not ready.
     pub(crate) vip_misled: Option<Tick>,
     /// When the hypervisor last reported that a running VM used its processors.
@@ -185,7 +187,11 @@ impl EtcdWindow<'_> {
 impl Windows {
     /// Folds one observation in. The caller keeps the observations in order.
     pub fn fold(&mut self, observation: &Observation) {
-        let at = observation.at;
+        let (at, is_balanced) = (observation.at, matches!(observation.path, Path::LoadBalancer(_)));
+        if is_balanced {
+            // The certificate shows which backend answered, not which node holds the address.
+            self.holders.clear();
+        }
         if let (
             Target::Vip(_),
             Seen::Unhealthy(Failure::Refused) | Seen::Healthy(Facts::Vip(Vip { ready: false, .. })),
@@ -193,6 +199,7 @@ impl Windows {
         {
             self.vip_misled = Some(at);
         }
+        self.see_readiness(observation);
         let facts = match &observation.seen {
             Seen::Healthy(facts) => facts,
             _ => {
@@ -238,7 +245,7 @@ impl Windows {
                     _ => {}
                 }
             }
-            (Target::Vip(_), Facts::Vip(vip)) if !vip.certificate_sha256.is_empty() => {
+            (Target::Vip(_), Facts::Vip(vip)) if !is_balanced && !vip.certificate_sha256.is_empty() => {
                 let same = self.holders.back().is_some_and(|(_, shown)| *shown == vip.certificate_sha256);
                 if !same {
                     remember(&mut self.holders, (at, vip.certificate_sha256.clone()));
@@ -246,6 +253,25 @@ impl Windows {
             }
             _ => {}
         }
+    }
+
+    fn see_readiness(&mut self, observation: &Observation) {
+        let (Target::Node(_, node), ProbeKind::Apiserver) = (&observation.target, observation.kind) else { return };
+        let is_ready = match &observation.seen {
+            Seen::Healthy(facts) => matches!(facts, Facts::Apiserver(apiserver) if apiserver.ready),
+            Seen::Unhealthy(_) => false,
+            Seen::Unknown(_) => return,
+        };
+        match self.readiness.get_mut(node) {
+            Some((was_ready, _)) if *was_ready == is_ready => {}
+            Some(known) => *known = (is_ready, Some(observation.at)),
+            None => drop(self.readiness.insert(node.clone(), (is_ready, None))),
+        }
+    }
+
+    /// When a node's API server last became ready, or stopped being ready; `None`: not since defib started.
+    pub(crate) fn readiness_changed(&self, node: &NodeName) -> Option<Tick> {
+        self.readiness.get(node)?.1
     }
 
     /// Notes when a running VM last worked. A VM that does not run is not expected to work.
@@ -267,9 +293,7 @@ impl Windows {
     }
 
     fn gone(&mut self, observation: &Observation) {
-        if let (Target::Node(_, node), crate::observation::ProbeKind::Apiserver) =
-            (&observation.target, observation.kind)
-        {
+        if let (Target::Node(_, node), ProbeKind::Apiserver) = (&observation.target, observation.kind) {
             self.ready_since.remove(node);
         }
     }

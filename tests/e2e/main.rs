@@ -19,6 +19,7 @@ mod isolation;
 mod judges;
 mod labs;
 mod leader;
+mod load_balancer;
 mod playbooks;
 mod printed;
 mod proxmox;
@@ -53,6 +54,7 @@ const QUIET: &[Case] = &[
     ("figures::etcd_machines_and_credentials_tell_theirs", figures::seen),
     ("check::a_healthy_cluster_is_healthy", check::healthy),
     ("check::nothing_is_known_where_no_credential_can_be_read", check::without_credentials),
+    ("load_balancer::haproxy_is_healthy_and_its_failure_is_named", load_balancer::haproxy),
     ("printed::commands_that_change_nothing_work_without_talos", printed::without_talos),
     ("snapshot::a_snapshot_holds_what_was_put", snapshot::holds_what_was_put),
     ("snapshot::a_schedule_keeps_the_newest_and_tells_of_failures", snapshot::on_a_schedule),

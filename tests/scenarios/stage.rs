@@ -23,7 +23,7 @@ use defib_engine::observation::{ClusterId, Needs, NodeName, Observation, Path, P
 use defib_engine::playbook::Playbook;
 use defib_engine::record::{Batch, Intent, Outcome, Record, StepId};
 use defib_engine::saved::Saved;
-use defib_engine::settings::{ClusterSettings, Mode};
+use defib_engine::settings::{ClusterSettings, Mode, VipProvider};
 use defib_engine::status::Status;
 use defib_engine::time::{Human, Now, Tick, UnixMs};
 
@@ -118,6 +118,8 @@ impl Stage {
         for clause in clauses {
             match clause.split(' ').collect::<Vec<_>>().as_slice() {
                 ["vip"] => drop(own.sources.insert(ProbeKind::Vip)),
+                ["vip-provider", "talos"] => own.vip_provider = Some(VipProvider::Talos),
+                ["vip-provider", "kube-vip"] => own.vip_provider = Some(VipProvider::KubeVip),
                 ["logs"] => drop(own.sources.insert(ProbeKind::Logs)),
                 ["snapshots"] => drop(own.sources.insert(ProbeKind::Snapshots)),
                 ["safety", "nets"] => drop(own.sources.insert(ProbeKind::SafetyNets)),
@@ -434,7 +436,11 @@ impl Stage {
         let relayed = self.etcd_through_talos && kind.spec().needs == Needs::EtcdOrTalos;
         let Some((seen, took)) = self.world.look(&target, kind, self.now, relayed) else { return Duration::ZERO };
         let seen = if self.alone.contains(&kind) { credentials::by_its_port(seen) } else { seen };
-        let path = if relayed { Path::Talos } else { kind.spec().path };
+        let path = match self.world.load_balancer_port.filter(|_| kind == ProbeKind::Vip) {
+            _ if relayed => Path::Talos,
+            Some(port) => Path::LoadBalancer(port),
+            None => kind.spec().path,
+        };
         let observation = Observation { target, path, kind, sent: self.now, at: self.now + took, seen };
         self.plan(took, Happening::Tell(Event::Observed(observation)));
         took

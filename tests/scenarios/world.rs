@@ -36,6 +36,8 @@ pub(crate) struct World {
     pub(super) nodes: BTreeMap<NodeName, Node>,
     hypervisors: Hypervisors,
     vip: Answer,
+    /// The endpoint is a load balancer at this port.
+    pub(super) load_balancer_port: Option<u16>,
     canaries: Answer,
     pub(super) quorum_lost: bool,
     /// How many node leases have stopped, of how many that moved, and since when.
@@ -59,6 +61,7 @@ impl World {
             nodes: nodes.iter().enumerate().map(node).collect(),
             hypervisors: Hypervisors::new(nodes),
             vip: Answer::Well,
+            load_balancer_port: None,
             canaries: Answer::Well,
             quorum_lost: false,
             leases: (0, 6, Tick(0)),
@@ -114,6 +117,7 @@ impl World {
             ("vip", _) if clause.starts_with("held by ") => {
                 self.holder.0 = clause["held by ".len()..].to_owned();
             }
+            ("vip", "load balancer") => self.load_balancer_port = Some(8_443),
             ("vip", "not ready" | "ready") => self.holder.1 = clause == "ready",
             ("vip", _) => self.vip = answer(clause)?,
             ("canaries", _) => self.canaries = answer(clause)?,

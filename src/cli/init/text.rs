@@ -189,7 +189,7 @@ mod tests {
     fn a_kubeconfig_leads_to_the_virtual_address_or_to_a_node() {
         let told = Some("192.0.2.1:50000");
         let cluster = read(&draft(50_000, told, Some("https://192.0.2.100:6443")));
-        assert_eq!(cluster.vip, Some("192.0.2.100:6443".parse().unwrap()));
+        assert_eq!(cluster.vip, Some("192.0.2.100:6443".parse::<std::net::SocketAddr>().unwrap().into()));
         let Some(Kubernetes::Kubeconfig(user)) = cluster.kubernetes else { unreachable!() };
         assert_eq!(user.context.as_deref(), Some("admin@prod"));
         let cluster = read(&draft(50_000, told, Some("https://192.0.2.2:443")));

@@ -7,8 +7,10 @@
 pub mod certificate;
 pub mod channel;
 pub mod cluster_api;
+mod cluster_info;
 pub mod credential;
 pub mod disconnect;
+pub mod endpoint;
 pub mod etcd;
 pub mod exchange;
 pub mod exposition;

@@ -52,6 +52,14 @@ impl Authority {
         (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
     }
 
+    /// A certificate and its key in PEM, for these names and addresses.
+    pub(crate) fn issue_named(&self, names: &[&str], not_after: Option<std::time::SystemTime>) -> (String, String) {
+        let mut params = CertificateParams::new(Vec::from_iter(names.iter().map(ToString::to_string))).unwrap();
+        params.not_after = not_after.map_or(params.not_after, Into::into);
+        let key = KeyPair::generate().unwrap();
+        (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
+    }
+
     /// A client's credential in files.
     pub(crate) fn credential(&self, folder: &Path) -> Credential {
         let (certificate, key) = self.issue(LOOPBACK, 2100);

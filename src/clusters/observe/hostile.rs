@@ -156,7 +156,7 @@ fn cluster(
 ) -> Cluster {
     Cluster {
         name: format!("{manner:?}"),
-        vip: Some(SocketAddr::new(LOOPBACK, port)),
+        vip: Some(SocketAddr::new(LOOPBACK, port).into()),
         nodes: vec![Node { name: "cp1".to_owned(), address: LOOPBACK, vm: None }],
         ports: Ports { apiserver: port, etcd: port, talos: port },
         kubernetes: Some(credential.clone().into()),

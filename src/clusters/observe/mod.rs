@@ -50,6 +50,7 @@ use self::watched::Watched;
 use self::workers::Workers;
 pub use self::workers::addresses as worker_addresses;
 use crate::client::cluster_api::Management;
+use crate::client::endpoint::ControlPlaneEndpoint;
 use crate::client::etcd::Member;
 use crate::client::etcd::workloads::Inventory;
 use crate::client::exposition::Exposition;
@@ -98,7 +99,7 @@ enum Client {
     Talos(Arc<Talos>),
     Etcd(Arc<Member>),
     Apiserver(Arc<Kubernetes>),
-    Vip(Arc<Kubernetes>),
+    Vip(Arc<ControlPlaneEndpoint>),
     Metrics(Arc<Exposition>),
     Own(Own),
     Snapshots(Arc<SnapshotFolder>),
@@ -230,7 +231,8 @@ impl Observer {
         let seen = seen.unwrap_or(Seen::Unhealthy(Failure::Timeout(Stage::Response)));
         let took = asked.elapsed();
         probe.learn(&seen, took);
-        let observation = observed(probe.path, sent, starting.read(kind, seen, sent));
+        let path = if let Client::Vip(endpoint) = &probe.client { endpoint.path() } else { probe.path };
+        let observation = observed(path, sent, starting.read(kind, seen, sent));
         if let Some(watched) = self.watched.get(target) {
             watched.see(&observation);
         }
@@ -263,7 +265,7 @@ fn client(cluster: &ClusterClients, target: &Target, spec: &ProbeSpec) -> Option
             kubernetes: cluster.kubernetes.clone(),
             etcd: cluster.etcd.clone(),
             talos: cluster.talos.clone(),
-            vip: config.vip.map(|vip| vip.ip()),
+            vip: config.vip.as_ref().and_then(defib_config::Vip::ip),
             ports: config.ports,
         })),
         Needs::Snapshots => {
@@ -290,7 +292,6 @@ fn client(cluster: &ClusterClients, target: &Target, spec: &ProbeSpec) -> Option
 /// The server's port, for kinds of probe that learn something from it without a credential.
 fn port(config: &Cluster, target: &Target, kind: ProbeKind) -> Option<SocketAddr> {
     let port = match kind {
-        ProbeKind::Vip => return config.vip,
         ProbeKind::Apiserver => config.ports.apiserver,
         ProbeKind::EtcdStatus => config.ports.etcd,
         _ => return None,

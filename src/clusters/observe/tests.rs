@@ -15,7 +15,7 @@ const LONG: Duration = Duration::from_secs(10);
 pub(super) fn cluster(world: &World, apiserver: u16) -> Cluster {
     Cluster {
         name: "home".to_owned(),
-        vip: Some(SocketAddr::from(([127, 0, 0, 1], apiserver))),
+        vip: Some(SocketAddr::from(([127, 0, 0, 1], apiserver)).into()),
         nodes: vec![Node { name: "cp1".to_owned(), address: [127, 0, 0, 1].into(), vm: None }],
         ports: Ports { apiserver, etcd: apiserver, talos: apiserver },
         kubernetes: Some(world.credential().into()),

@@ -1,10 +1,13 @@
 //! Requirements: whether kube-vip or Talos manages the VIP on the node. kube-vip runs in a container of its own.
 //! Without that container Talos manages the VIP, and the node gives it up when its kubelet stops.
+//!
+//! kube-vip may serve only Services, or run in a namespace that defib does not list. So `vip-provider` decides first.
 
 use super::{Case, Check, Hold, Lift};
 use crate::action::RestartableContainer;
 use crate::observation::{Container, ProbeKind, Target};
 use crate::reason::{Reason, reason};
+use crate::settings::VipProvider;
 
 pub(crate) static RUNS: Check = Check {
     name: "kube-vip-runs",
@@ -42,6 +45,10 @@ fn containers<'a>(case: &Case<'a>, check: &'static str) -> Result<&'a [Container
 
 fn judge_runs(case: &Case<'_>) -> Result<Reason, Hold> {
     let node = case.patient;
+    if matches!(case.view.settings.vip_provider, Some(VipProvider::Talos | VipProvider::Keepalived)) {
+        let reason = reason!("`vip-provider` is not kube-vip, so this playbook does not apply");
+        return RUNS.hold(reason, Lift::Elsewhere);
+    }
     let mut own = containers(case, RUNS.name)?.iter().filter(is_kube_vip).peekable();
     let absent = own.peek().is_none();
     if own.any(|one| one.running) {
@@ -54,6 +61,14 @@ fn judge_runs(case: &Case<'_>) -> Result<Reason, Hold> {
 }
 
 fn judge_absent(case: &Case<'_>) -> Result<Reason, Hold> {
+    match case.view.settings.vip_provider {
+        Some(VipProvider::Talos) => return Ok(reason!("`vip-provider` says that Talos manages the VIP")),
+        Some(_) => {
+            let reason = reason!("`vip-provider` is not talos, so this playbook does not apply");
+            return ABSENT.hold(reason, Lift::Elsewhere);
+        }
+        None => {}
+    }
     match containers(case, ABSENT.name)?.iter().find(is_kube_vip) {
         None => Ok(reason!("{node} has no kube-vip, so Talos manages the VIP", node = case.patient)),
         Some(_) => {

@@ -138,6 +138,7 @@ pub static ALL: &[&Rule] = &[
     &apiserver::scheduler_crash_looping::RULE,
     &apiserver::scheduler_down::RULE,
     &vip::split::RULE,
+    &vip::load_balancer_down::RULE,
     &vip::lost::RULE,
     &vip::hidden::RULE,
     &vip::refuses::RULE,

@@ -18,8 +18,12 @@ pub struct Place<'a> {
     pub ready: Option<&'a str>,
     /// `{holder}`: the address of the node that holds the VIP.
     pub holder: Option<&'a str>,
-    /// `{vip}`: the VIP, without its port.
+    /// `{port}`: the port of the API servers.
+    pub port: Option<u16>,
+    /// `{vip}`: the VIP or its DNS name, without its port. `{vip-address}` is unknown for a DNS name.
     pub vip: Option<&'a str>,
+    /// `{vip-port}`: the port of the VIP.
+    pub vip_port: Option<u16>,
     /// `{vm}`: the number of that node's virtual machine.
     pub vm: Option<u64>,
     /// That machine has priority on its host: a step with `{prioritise}` is done.
@@ -115,6 +119,13 @@ pub(super) const PRIORITISE: &str = "{prioritise}";
 /// More than the 1024 that a control plane should have, because defib must run before it can repair a starved machine.
 const DEFIB_UNITS: u64 = 2_048;
 
+/// The default port of an API server.
+const DEFAULT_PORT: u16 = 6_443;
+
+fn is_ip_address(host: &str) -> bool {
+    host.contains(':') || host.chars().all(|character| character.is_ascii_digit() || character == '.')
+}
+
 /// The value of a placeholder; `None`: unknown.
 enum Value<'a> {
     /// An IP address or a host name. In a URL, an IPv6 address has brackets.
@@ -148,6 +159,7 @@ impl Place<'_> {
             ("{other}", Value::Address(None), "OTHER"),
             ("{ready}", Value::Address(self.ready), "ADDRESS"),
             ("{holder}", Value::Address(self.holder), "HOLDER"),
+            ("{vip-address}", Value::Address(self.vip.filter(|vip| is_ip_address(vip))), "VIP"),
             ("{vip}", Value::Address(self.vip), "VIP"),
             ("{vm}", Value::Number(self.vm), "VMID"),
             ("{neighbour}", Value::Number(self.neighbour), "VMID"),
@@ -156,18 +168,22 @@ impl Place<'_> {
             .replace(PRIORITISE, "qm set {vm} --cpuunits 1024")
             .replace("{prioritise-defib}", &self.prioritise_defib());
         let named = NAMED.iter().map(|named| (named.written, Value::Name(self.value(*named)), named.unknown));
-        placeholders.into_iter().chain(named).fold(text, |text, (name, value, unknown)| match value {
+        let text = placeholders.into_iter().chain(named).fold(text, |text, (name, value, unknown)| match value {
             _ if !text.contains(name) => text,
             Value::Address(Some(address)) if address.contains(':') => {
                 let bare = address.trim_matches(['[', ']']);
                 // A shell takes brackets for a pattern.
-                text.replace(&format!(" https://{name}:6443"), &format!(" 'https://[{bare}]:6443'"))
-                    .replace(&format!("//{name}"), &format!("//[{bare}]"))
-                    .replace(name, bare)
+                let quote = |text: String, port| {
+                    text.replace(&format!(" https://{name}:{port}"), &format!(" 'https://[{bare}]:{port}'"))
+                };
+                let text = ["{port}", "{vip-port}"].into_iter().fold(text, quote);
+                text.replace(&format!("//{name}"), &format!("//[{bare}]")).replace(name, bare)
             }
             Value::Address(known) | Value::Name(known) => text.replace(name, known.unwrap_or(unknown)),
             Value::Number(known) => text.replace(name, &known.map_or_else(|| unknown.to_owned(), |it| it.to_string())),
-        })
+        });
+        let port = |port: Option<u16>| port.unwrap_or(DEFAULT_PORT).to_string();
+        text.replace("{port}", &port(self.port)).replace("{vip-port}", &port(self.vip_port))
     }
 
     fn prioritise_defib(&self) -> String {
@@ -188,8 +204,21 @@ mod tests {
     #[test]
     fn an_ipv6_address_has_brackets_only_in_a_url() {
         let place = Place { address: Some("fd00::1"), vip: Some("[fd00::100]"), ..Place::default() };
-        assert_eq!(place.fill("-n {address} -s https://{address}:6443"), "-n fd00::1 -s 'https://[fd00::1]:6443'");
+        assert_eq!(place.fill("-n {address} -s https://{address}:{port}"), "-n fd00::1 -s 'https://[fd00::1]:6443'");
         assert_eq!(place.fill("=http://{address}:2381 ' {vip}/'"), "=http://[fd00::1]:2381 ' fd00::100/'");
+    }
+
+    #[test]
+    fn commands_have_the_configured_ports_and_match_only_the_vip_and_kube_vip() {
+        let place = Place { port: Some(7_443), vip: Some("192.0.2.1"), vip_port: Some(8_443), ..Place::default() };
+        let steps = crate::diagnosis::ALL.iter().flat_map(|rule| rule.next.iter().chain(rule.without_talos));
+        let steps = Vec::from_iter(steps.map(|step| place.fill(step))).join("\n");
+        assert!(steps.contains("https://ADDRESS:7443 ") && steps.contains("https://192.0.2.1:8443 "));
+        for wrong in ["6443", "2379", "50000", "grep 192.0.2.1", "--name kube-vip"] {
+            assert!(!steps.contains(wrong), "{wrong}");
+        }
+        let named = Place { vip: Some("api.example.org"), ..Place::default() };
+        assert_eq!(named.fill("{vip} {vip-address}"), "api.example.org VIP");
     }
 
     #[test]

@@ -14,8 +14,8 @@ pub(super) const RENEW: &str =
 pub(super) const RENEW_HERE: &str =
     "Renew it on {node}, as root: `kubeadm certs renew all`. If the CA has expired, too, replace the CA first.";
 pub(super) const RESTART: &str = "Then restart the control plane there, one node after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
-pub(super) const USE_A_NODE: &str = "Use a node's own address for now: `kubectl -s https://{ready}:6443 get nodes`.";
-pub(super) const HOLDER: &str = "See which node holds the address. On each: `ip address | grep -F ' {vip}/'`.";
+pub(super) const USE_A_NODE: &str = "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.";
+pub(super) const HOLDER: &str = "See which node holds the address. On each: `ip address | grep -F ' {vip-address}/'`.";
 pub(super) const ISSUE: &str = "On a control-plane node, as root, in `/etc/kubernetes/pki`: `defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out ~/pki --force`.";
 pub(super) const PUT: &str = "Put the new files in place of the old ones on defib's host. If defib runs as a service: `sudo systemctl restart defib`.";
 pub(super) const REPLACE: &str = "Then replace the member: docs/kubeadm.md says how.";

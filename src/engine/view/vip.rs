@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Look, View};
-use crate::observation::{Apiserver, Failure, Identity, NodeName, ProbeKind, Target, TlsFault};
+use crate::observation::{Apiserver, Failure, Identity, NodeName, Path, ProbeKind, Target, TlsFault};
 
 /// kube-vip's lease expires after 5 s, or after 15 s with the lease settings of Kubernetes. Then an API server that is
 /// ready takes the VIP.
@@ -19,6 +19,15 @@ pub struct VipStranger {
 }
 
 impl<'a> View<'a> {
+    /// The port of the control plane endpoint, if the endpoint is a load balancer. Then no node counts as its holder.
+    #[must_use]
+    pub fn load_balancer_port(&self) -> Option<u16> {
+        match self.world.latest(&Target::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
+            Path::LoadBalancer(port) => Some(port),
+            _ => None,
+        }
+    }
+
     /// The node whose API server is to blame for a lost VIP, if any API server is. It is the last holder, once another
     /// API server has been ready for so long that it would have taken the VIP over. With a single node, it is that
     /// node. `None`: any node, or unknown.
@@ -37,6 +46,9 @@ impl<'a> View<'a> {
     /// The node that holds a VIP at which no API server answers, by the word of its machine. Without Talos: the only
     /// node that refuses connections as the VIP does.
     pub(crate) fn closed_vip_holder(&self) -> Option<&'a NodeName> {
+        if self.load_balancer_port().is_some() {
+            return None;
+        }
         if self.settings.sources.contains(&ProbeKind::TalosIdentity) {
             return self.vip_holder_by_machine();
         }
@@ -52,7 +64,7 @@ impl<'a> View<'a> {
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
         match self.look(&Target::Vip(self.cluster.clone()), ProbeKind::Vip).facts() {
             Some(_) => self.world.windows.holder(),
-            None => self.vip_holder_by_machine(),
+            None => self.vip_holder_by_machine().filter(|_| self.load_balancer_port().is_none()),
         }
     }
 
@@ -72,6 +84,9 @@ impl<'a> View<'a> {
         let ours = |is: String| Some(VipStranger { ours: true, is });
         let foreign = |is: String| Some(VipStranger { ours: false, is });
         match look.failure() {
+            Some(failure @ (Failure::Refused | Failure::Reset)) if self.load_balancer_port().is_some() => {
+                ours(format!("the load balancer's host answers, but forwards nothing: {failure}"))
+            }
             Some(Failure::Refused) => {
                 let refuses =
                     |node: &&NodeName| self.look_node(node, ProbeKind::Apiserver).failure() == Some(&Failure::Refused);

@@ -27,7 +27,7 @@ use defib_engine::pause::{Pause, PauseKind};
 use defib_engine::record::{Left, Outcome, StepId};
 use defib_engine::route::Route;
 use defib_engine::saved::{OpenIncident, Saved};
-use defib_engine::settings::{ClusterSettings, Mode};
+use defib_engine::settings::{ClusterSettings, Mode, VipProvider};
 use defib_engine::threshold::{CLOSES_AFTER, OPENS_AFTER, Thresholds};
 use serde_json::{Map, Value};
 
@@ -35,7 +35,7 @@ use super::shape::{Misshapen, Shape, field, fields, tag, tagged, variants};
 
 variants! {
     Target { Node(cluster, node), Vip(cluster), Own(cluster), Canary(address) }
-    Path { Direct, Vip, Talos, Hypervisor, Own, Outside, Watch }
+    Path { Direct, Vip, LoadBalancer(port), Talos, Hypervisor, Own, Outside, Watch }
     Seen { Healthy(facts), Unhealthy(failure), Unknown(why) }
     Why { Unauthorized(detail), OwnSide(detail), NoCredential }
     Stage { Connect, Handshake, Response }
@@ -76,6 +76,7 @@ variants! {
         Recover(recover), Approve { cluster, run },
     }
     Mode { Observe, Ask, Act }
+    VipProvider { Talos, KubeVip, Keepalived, LoadBalancer }
     ActionClass { Harmless, Service, Data, Disruptive, Erasing }
     PauseKind { Command, File, Window }
     RestartableService { Kubelet }
@@ -151,7 +152,7 @@ fields! {
     ObserverHealth { late, pause_file }
     Command { id, by, ask }
     Recover { cluster, playbook, node, plan, waive_for, pass_limits }
-    ClusterSettings { nodes, sources, armed, not_armed or Vec::new(), maintenance, thresholds }
+    ClusterSettings { nodes, sources, armed, not_armed or Vec::new(), maintenance, thresholds, vip_provider }
     Maintenance { days, from, length, offset_minutes, shifts or Vec::new(), holds, words }
     Saved {
         reservations, last_incident, last_run, routes, pauses, paused_with_all or Default::default(), acks, incidents,

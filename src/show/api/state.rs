@@ -383,7 +383,7 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
         text: harm.loss.to_string(),
         acknowledged_by: harm.acknowledged_by(&frame.watched.name),
     });
-    let route = Route::of(about, &status.route);
+    let (route, vip) = (Route::of(about, &status.route), frame.watched.endpoint(status));
     State {
         version: VERSION,
         process: frame.process,
@@ -439,7 +439,7 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
                 until_ms: pause.until.map(|until| until.0),
             })
             .collect(),
-        vip: frame.watched.vip,
+        vip,
         vip_holder: status.vip_holder.clone(),
         route,
         journal_answers: judged && status.store_answers,

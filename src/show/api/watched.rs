@@ -2,6 +2,7 @@
 
 use defib_engine::diagnosis::Place;
 use defib_engine::settings::Mode;
+use defib_engine::status::Status;
 
 /// The facts about a watched cluster that its configuration fixes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,15 +40,27 @@ impl Watched {
             node,
             address: node.and_then(|node| self.address(node)),
             addresses: Some(addresses).filter(|all| !all.is_empty()),
-            vip: self.vip.as_deref().map(|vip| vip.rsplit_once(':').map_or(vip, |(address, _)| address)),
+            port: self.servers.first().and_then(|server| split_port(server).1),
+            vip: self.vip.as_deref().map(|vip| split_port(vip).0),
+            vip_port: self.vip.as_deref().and_then(|vip| split_port(vip).1),
             ..Place::default()
         }
+    }
+
+    /// The control plane endpoint with the port that defib probes.
+    pub(super) fn endpoint(&self, status: &Status) -> Option<String> {
+        let vip = self.vip.as_deref()?;
+        Some(status.load_balancer_port.map_or_else(|| vip.to_owned(), |port| format!("{}:{port}", split_port(vip).0)))
     }
 
     /// The cluster with the program's mode: texts depend on both.
     pub fn about(&self, mode: Mode) -> About<'_> {
         About { watched: self, mode }
     }
+}
+
+fn split_port(address: &str) -> (&str, Option<u16>) {
+    address.rsplit_once(':').map_or((address, None), |(host, port)| (host, port.parse().ok()))
 }
 
 /// A cluster that a text is about, and the mode of the whole program.

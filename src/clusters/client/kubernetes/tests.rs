@@ -16,6 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::*;
+use crate::client::endpoint::ControlPlaneEndpoint;
 use crate::client::kept::{Holds, Source};
 use crate::client::tls::Files;
 use crate::observe::patience::Deadlines;
@@ -63,6 +64,16 @@ impl World {
 
     fn client(&self, address: SocketAddr) -> Kubernetes {
         Kubernetes::new(address, Arc::new(Kept::new(Files::new(&self.credential()))))
+    }
+
+    /// The address as a VIP that is known to be a floating address.
+    fn endpoint(&self, address: SocketAddr) -> ControlPlaneEndpoint {
+        let text = format!(
+            "clusters: [{{ name: a, vip: \"{address}\", vip-provider: talos, nodes: [{{ name: n, address: 127.0.0.2 }}] }}]"
+        );
+        let config = defib_config::Draft::new(std::path::Path::new("defib.yaml"), &text).end().unwrap();
+        let credential = Arc::new(Kept::new(Files::new(&self.credential())));
+        ControlPlaneEndpoint::new(&config.clusters[0], Some(credential)).unwrap()
     }
 
     fn acceptor(&self, params: CertificateParams, asks_for_ours: Option<&World>) -> TlsAcceptor {
@@ -412,10 +423,9 @@ async fn an_api_server_that_lives_and_is_not_ready() {
 async fn the_vip_is_asked_over_a_fresh_connection_and_tells_who_answers() {
     let world = World::new();
     let (address, count) = world.serve(async |stream| answer_all(stream, OK).await).await;
-    let client = world.client(address);
     let mut shown = Vec::new();
     for _ in 0..2 {
-        match poll::vip::poll(&client, ProbeKind::Vip, Deadlines::only(LONG)).await {
+        match poll::vip::poll(&world.endpoint(address), ProbeKind::Vip, Deadlines::only(LONG)).await {
             Seen::Healthy(Facts::Vip(vip)) if vip.ready => shown.push(vip.certificate_sha256),
             other => panic!("{other:?}"),
         }
@@ -438,7 +448,7 @@ async fn a_vip_that_is_lost_while_its_answer_is_waited_for_is_told_before_the_wa
     });
     let began = Instant::now();
     let deadlines = Deadlines { sign: LONG, whole: NEVER };
-    let seen = poll::vip::poll(&world.client(address), ProbeKind::Vip, deadlines).await;
+    let seen = poll::vip::poll(&world.endpoint(address), ProbeKind::Vip, deadlines).await;
     assert_eq!(seen, Seen::Unhealthy(Failure::Refused));
     defib_harness::nightly_time_limit(began.elapsed(), LONG * 5);
 }

@@ -84,7 +84,7 @@ pub(super) struct Keeper {
     cluster: String,
     kubeconfig: Kubeconfig,
     lifeline: Option<SocketAddr>,
-    vip: Option<SocketAddr>,
+    vip: Option<defib_config::Vip>,
     nodes: Vec<(NodeName, SocketAddr)>,
     /// Where to find the CA for a kubeconfig without a source.
     authority: Option<Kubernetes>,
@@ -100,7 +100,7 @@ impl Keeper {
             cluster: cluster.name.clone(),
             kubeconfig: lifeline.kubeconfig.clone()?,
             lifeline: lifeline.listen,
-            vip: cluster.vip,
+            vip: cluster.vip.clone(),
             nodes: cluster.nodes.iter().map(node).collect(),
             authority: cluster.kubernetes.clone(),
         })
@@ -160,11 +160,12 @@ impl Keeper {
 
     /// What is copied into the file, and a warning about it.
     fn origin(&self) -> Result<(Origin, Option<KubeconfigError>), KubeconfigError> {
-        let bare = || Origin::bare(&self.cluster, self.vip, &self.nodes, self.authority.as_ref());
+        let bare = || Origin::bare(&self.cluster, self.vip.as_ref(), &self.nodes, self.authority.as_ref());
         let Some(from) = &self.kubeconfig.from else { return Ok((bare()?, None)) };
         let origin = Origin::read(from, self.kubeconfig.context.as_deref())?;
         let address = origin.host().and_then(|host| host.parse::<IpAddr>().ok()).map(|address| address.to_canonical());
-        let mut own = self.nodes.iter().map(|(_, node)| *node).chain(self.vip).chain(self.lifeline);
+        let vip = self.vip.as_ref().and_then(defib_config::Vip::socket);
+        let mut own = self.nodes.iter().map(|(_, node)| *node).chain(vip).chain(self.lifeline);
         if own.any(|own| Some(own.ip()) == address) {
             return Ok((origin, None));
         }

@@ -64,11 +64,11 @@ impl Origin {
     /// A cluster without a user. Its server is the VIP or the first node.
     pub(super) fn bare(
         name: &str,
-        vip: Option<SocketAddr>,
+        vip: Option<&defib_config::Vip>,
         nodes: &[(NodeName, SocketAddr)],
         authority: Option<&Kubernetes>,
     ) -> Result<Origin, KubeconfigError> {
-        let usual = vip.or_else(|| nodes.first().map(|(_, address)| *address));
+        let usual = vip.map(ToString::to_string).or_else(|| nodes.first().map(|(_, address)| address.to_string()));
         let mut origin = Origin {
             server: usual.map_or_else(String::new, |address| format!("https://{address}")),
             context: name.to_owned(),

@@ -51,7 +51,7 @@ impl Desk {
             Kubeconfig { file: path("out"), from: Some(path("admin.conf")), context: None, server_name: None };
         let cluster = Cluster {
             name: "prod".to_owned(),
-            vip: Some("192.0.2.100:6443".parse().unwrap()),
+            vip: Some("192.0.2.100:6443".parse::<SocketAddr>().unwrap().into()),
             nodes: vec![node(1), node(2)],
             ports: Ports { apiserver: 6443, etcd: 2379, talos: 50000 },
             kubernetes: Some(Credential { ca: path("pki/ca.crt"), certificate: "c".into(), key: "k".into() }.into()),

@@ -8,29 +8,37 @@ use defib_base::awake::{Instant, sleep};
 use defib_engine::observation::{Facts, Failure, ProbeKind, Seen, Vip};
 
 use crate::client::Trouble;
-use crate::client::kubernetes::Kubernetes;
+use crate::client::endpoint::ControlPlaneEndpoint;
+use crate::client::kubernetes::{Answer, Connection};
 use crate::observe::patience::Deadlines;
 
 /// Connects, asks `/readyz`, and closes. 200 and 500 are answers; every other status is a failure.
-pub async fn poll(client: &Kubernetes, kind: ProbeKind, deadlines: Deadlines) -> Seen {
+pub async fn poll(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines) -> Seen {
     match ask(client, kind, deadlines).await {
         Ok(facts) => Seen::Healthy(Facts::Vip(facts)),
         Err(trouble) => trouble.into(),
     }
 }
 
-async fn ask(client: &Kubernetes, kind: ProbeKind, deadlines: Deadlines) -> Result<Vip, Trouble> {
-    let began = Instant::now();
-    let until = began + deadlines.whole;
+async fn ask(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines) -> Result<Vip, Trouble> {
+    let until = Instant::now() + deadlines.whole;
+    client.prepare(Instant::now() + deadlines.whole / 2).await;
     // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
-    let sign_by = began + deadlines.sign;
-    let mut connection = client.open(sign_by).await?;
-    let asked = Instant::now();
-    let answer = tokio::select! {
-        biased;
-        answer = connection.get("/readyz", until) => answer?.authorized()?,
-        lost = lost(client, kind, deadlines, until) => return Err(lost.into()),
-    };
+    let sign_by = || until.min(Instant::now() + deadlines.sign);
+    let mut connection = client.open(sign_by()).await?;
+    let leads_elsewhere = client.leads_elsewhere(&connection, sign_by()).await;
+    let mut asked = Instant::now();
+    let mut answer = readyz(client, &mut connection, (kind, deadlines), until).await;
+    match &answer {
+        Ok(_) if leads_elsewhere => client.confirm_load_balancer(),
+        // The address has moved to another node meanwhile.
+        Err(Trouble::Failed(Failure::Reset)) if leads_elsewhere => {
+            (connection, asked) = (client.open(sign_by()).await?, Instant::now());
+            answer = readyz(client, &mut connection, (kind, deadlines), until).await;
+        }
+        _ => {}
+    }
+    let answer = answer?.authorized()?;
     let response = asked.elapsed();
     if !matches!(answer.status, 200 | 500) {
         return Err(answer.into_failure().into());
@@ -45,8 +53,21 @@ async fn ask(client: &Kubernetes, kind: ProbeKind, deadlines: Deadlines) -> Resu
     })
 }
 
+async fn readyz(
+    client: &ControlPlaneEndpoint,
+    connection: &mut Connection,
+    (kind, deadlines): (ProbeKind, Deadlines),
+    until: Instant,
+) -> Result<Answer, Trouble> {
+    tokio::select! {
+        biased;
+        answer = connection.get("/readyz", until) => answer,
+        lost = lost(client, kind, deadlines, until) => Err(lost.into()),
+    }
+}
+
 /// Checks, once an interval of this kind, whether the VIP still takes connections. Ends when it does not.
-async fn lost(client: &Kubernetes, kind: ProbeKind, deadlines: Deadlines, until: Instant) -> Failure {
+async fn lost(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines, until: Instant) -> Failure {
     loop {
         sleep(kind.every()).await;
         let by = Instant::now() + deadlines.sign;

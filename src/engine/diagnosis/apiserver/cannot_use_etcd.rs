@@ -17,11 +17,11 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the API server has failed its check of etcd for 30 s, or did until it ended, while etcd on the same node serves defib",
     title: "the API server of {node} cannot use etcd, although etcd works",
     next: &[
-        "Check its client certificate for etcd, its `--etcd-servers`, and the firewall on port 2379.",
+        "Check its client certificate for etcd, its `--etcd-servers`, and the firewall on etcd's client port.",
         "See its log. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
     ],
     without_talos: &[
-        "Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on port 2379.",
+        "Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on etcd's client port.",
         API_LOG,
     ],
     part: Part::Api,

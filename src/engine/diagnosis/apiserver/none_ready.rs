@@ -18,8 +18,8 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "etcd has quorum and answers defib, but no API server is ready, and most of them report that etcd fails. Their client certificate for etcd, or the network to port 2379, is broken",
     title: "the API servers cannot use etcd, although etcd works",
     next: &[
-        "Check the API servers' client certificate for etcd, and the firewall on port 2379.",
-        "See which of their checks fail: `kubectl -s https://{any}:6443 get --raw '/readyz?verbose'`.",
+        "Check the API servers' client certificate for etcd, and the firewall on etcd's client port.",
+        "See which of their checks fail: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
     ],
     without_talos: &[],
     part: Part::Access,

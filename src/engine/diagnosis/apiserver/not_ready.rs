@@ -12,7 +12,7 @@ pub(crate) static RULE: Rule = Rule {
     name: "apiserver-not-ready",
     meaning: "the API server answers `/readyz`, and reports that it is not ready",
     title: "the API server of {node} is not ready",
-    next: &["See which of its checks fail: `kubectl -s https://{address}:6443 get --raw '/readyz?verbose'`."],
+    next: &["See which of its checks fail: `kubectl -s https://{address}:{port} get --raw '/readyz?verbose'`."],
     without_talos: &[],
     part: Part::Api,
     ill: Ill::Silent,

@@ -12,7 +12,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the API server, or a proxy in front of it, answers `/readyz` with an error such as 429, 503 or 504",
     title: "the API server of {node} refuses requests",
     next: &[
-        "See whether it is overloaded: `kubectl -s https://{address}:6443 get --raw /metrics | grep flowcontrol`.",
+        "See whether it is overloaded: `kubectl -s https://{address}:{port} get --raw /metrics | grep flowcontrol`.",
         "It is, if `apiserver_flowcontrol_rejected_requests_total` or `apiserver_flowcontrol_current_inqueue_requests` rises.",
         "If a proxy answers instead, check the proxy.",
     ],

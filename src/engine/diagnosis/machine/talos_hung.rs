@@ -12,7 +12,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the Talos API (port 50000) does not answer, but etcd or the API server on the same node does. The cluster works, but defib cannot repair this node",
     title: "Talos on {node} does not answer defib",
     next: &[
-        "Ask Talos through another node: `talosctl -e {other} -n {address} version`. If that works, port 50000 is blocked only between defib and {node}.",
+        "Ask Talos through another node: `talosctl -e {other} -n {address} version`. If that works, the port of Talos is blocked only between defib and {node}.",
         "If it fails, too, look at the node's console. To repair the node, reboot it there or at its hypervisor.",
     ],
     without_talos: &[],

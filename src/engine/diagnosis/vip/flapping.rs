@@ -69,6 +69,9 @@ pub(crate) fn moves(view: &View<'_>) -> Vec<Tick> {
 }
 
 fn assess(view: &View<'_>, _: &Subject, was_open: bool) -> Verdict {
+    if view.load_balancer_port().is_some() {
+        return Verdict::Clear;
+    }
     let moves = moves(view).len();
     let limit = view.count(&MOVES);
     if moves as u64 >= if was_open { view.count(&CLEAR_BELOW) } else { limit } {

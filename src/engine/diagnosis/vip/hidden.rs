@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "defib reaches neither the VIP nor the node that holds it, but the other members of etcd hear that node. The network between defib and the node is broken. Others may still reach the API",
     title: "defib does not reach the virtual address (VIP), although its node works",
     next: &[
-        "See whether others reach it, from another machine: `kubectl -s https://{vip}:6443 get nodes`.",
+        "See whether others reach it, from another machine: `kubectl -s https://{vip}:{vip-port} get nodes`.",
         "Check the network and the firewall between defib's host and that node.",
     ],
     without_talos: &[],

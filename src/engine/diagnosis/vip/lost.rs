@@ -13,14 +13,14 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "no API server answers at the VIP. Whoever uses this address cannot reach the API",
     title: "the API cannot be reached at the virtual address (VIP)",
     next: &[
-        "Use a node's own address for now: `kubectl -s https://{ready}:6443 get nodes`.",
-        "See which node holds the address: `talosctl -n {addresses} get addresses | grep {vip}/`.",
+        "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.",
+        "See which node holds the address: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "If one does, check its network. If none does, see why: `talosctl -n {addresses} logs controller-runtime`, or the log of kube-vip.",
     ],
     without_talos: &[
         USE_A_NODE,
         HOLDER,
-        "If none does, see the log of what moves it: `crictl logs --tail 50 $(crictl ps -l -q --name kube-vip)` or `journalctl -u keepalived -n 50`.",
+        "If none does, see the log of what moves it: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.",
     ],
     part: Part::Vip,
     ill: Ill::Silent,

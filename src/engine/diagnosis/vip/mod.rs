@@ -2,6 +2,7 @@
 
 pub(crate) mod flapping;
 pub(crate) mod hidden;
+pub(super) mod load_balancer_down;
 pub(crate) mod lost;
 pub(crate) mod on_sick_node;
 pub(super) mod refuses;

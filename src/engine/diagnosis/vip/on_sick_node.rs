@@ -17,14 +17,14 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "the API server behind the VIP is not ready, while another node's is",
     title: "the virtual address (VIP) leads to a node whose API server is not ready",
     next: &[
-        "Use a node's own address for now: `kubectl -s https://{ready}:6443 get nodes`.",
+        "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.",
         "Talos VIP: restart the kubelet on the node that holds it: `talosctl -n {holder} service kubelet restart`.",
         "kube-vip: restart its container there. Find the ID: `talosctl -n {holder} containers -k`. Then: `talosctl -n {holder} restart -k ID`.",
     ],
     without_talos: &[
         USE_A_NODE,
         HOLDER,
-        "Let another node take it. There: `crictl stop --timeout 10 $(crictl ps -q --name kube-vip)` or `systemctl stop keepalived`. Start keepalived again when the API server there is ready.",
+        "Let another node take it. There: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again when the API server there is ready.",
     ],
     part: Part::Vip,
     ill: Ill::Away,
@@ -38,6 +38,9 @@ pub(crate) static RULE: Rule = Rule {
 };
 
 fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+    if view.load_balancer_port().is_some() {
+        return Verdict::Clear;
+    }
     let look = view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip);
     if look.failure() == Some(&Failure::Refused) {
         let ready = |node: &&NodeName| view.apiserver_ready(node);

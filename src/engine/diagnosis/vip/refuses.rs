@@ -12,7 +12,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "what answers at the VIP returns an error for `/readyz`, such as 429, 503 or 504",
     title: "the virtual address (VIP) answers, but refuses requests",
     next: &[
-        "Use a node's own address for now: `kubectl -s https://{ready}:6443 get nodes`.",
+        "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.",
         "See whether the API servers are overloaded, or check the proxy at that address.",
     ],
     without_talos: &[],

@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
     meaning: "new connections to the VIP reach different nodes in turn: at least 4 changes in 30 s (clears below 2)",
     title: "several nodes answer at the virtual address (VIP)",
     next: &[
-        "Find the nodes that hold it: `talosctl -n {addresses} get addresses | grep {vip}/`.",
+        "Find the nodes that hold it: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "Check that they reach etcd and each other's API servers.",
     ],
     without_talos: &[
@@ -75,6 +75,9 @@ pub(crate) static WITHIN: Threshold = Threshold {
 };
 
 fn assess(view: &View<'_>, _: &Subject, was_open: bool) -> Verdict {
+    if view.load_balancer_port().is_some() {
+        return Verdict::Clear;
+    }
     let within = view.time(&WITHIN);
     let holders: Vec<_> = view.world.windows.holders_since(view.now - within).collect();
     let nodes: BTreeSet<_> = holders.iter().map(|node| node.as_str()).collect();

@@ -78,7 +78,7 @@ fn outage(about: About<'_>, status: &Status) -> String {
     let mut stops: Vec<_> = open.into_iter().filter_map(Rule::stops).chain(no_api).collect();
     stops.sort_by_key(|(impact, _)| *impact);
     let Some((impact, _)) = stops.first() else { return sentences(status, Level::Outage).join("; ") + "." };
-    let vip = about.watched.vip.as_deref().unwrap_or("the VIP");
+    let vip = about.watched.endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
     let impact = match impact {
         Impact::NoAccess => "Nobody can use the API",
         Impact::VipUnreachable => &format!("The API cannot be reached at {vip}"),

@@ -94,7 +94,9 @@ pub(in crate::api) fn open_steps(about: About<'_>, status: &Status, key: &Findin
     let of_workers = status.workers.as_ref().and_then(|workers| diagnosis::of_workers(workers, key.rule));
     // The values of a finding about the whole cluster are the same on every node.
     let valued = figures.or(status.figures.values().next().filter(|_| node.is_none()));
+    let configured = about.watched.place(node, &addresses);
     let place = Place {
+        vip_port: status.load_balancer_port.or(configured.vip_port),
         values: of_workers.as_ref().or(valued.map(|figures| &figures.values)),
         ready: status.route.ready.first().and_then(|node| address(node)),
         holder: status.vip_holder.as_deref().and_then(address),
@@ -102,7 +104,7 @@ pub(in crate::api) fn open_steps(about: About<'_>, status: &Status, key: &Findin
         has_priority: figures.is_some_and(|figures| figures.has_priority),
         neighbour: figures.and_then(|figures| figures.neighbour),
         defib: status.figures.values().find_map(|figures| figures.defib.as_ref()),
-        ..about.watched.place(node, &addresses)
+        ..configured
     };
     let written = diagnosis::rule(key.rule).map_or(&[][..], |rule| rule.steps(about.watched.talos));
     written.iter().filter(|step| place.needs(step)).map(|step| (*step, place.fill(step))).collect()

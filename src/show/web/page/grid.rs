@@ -83,7 +83,7 @@ fn logs(scene: &Scene<'_>) -> Markup {
 }
 
 fn vip(scene: &Scene<'_>) -> Markup {
-    let Some(vip) = &scene.watched.vip else { return html! {} };
+    let Some(vip) = &scene.state.vip else { return html! {} };
     let found = scene.state.cell(Layer::Vip, "cluster");
     let nodes = &scene.watched.nodes;
     let holder = scene.state.vip_holder.as_ref().filter(|holder| nodes.contains(holder));

@@ -1,0 +1,55 @@
+//! The ConfigMap `cluster-info`, in which kubeadm publishes the control plane endpoint for nodes that join.
+//!
+//! kubeadm allows only anonymous users to read it, so the request has no client certificate.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use defib_base::awake::Instant;
+use rustls::SignatureScheme;
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::sign::CertifiedKey;
+
+use super::Trouble;
+use super::kept::Access;
+use super::kubernetes::open_named;
+
+const PATH: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
+
+#[derive(Debug)]
+struct NoClientCertificate;
+
+impl ResolvesClientCert for NoClientCertificate {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        None
+    }
+
+    fn has_certs(&self) -> bool {
+        false
+    }
+}
+
+/// Returns the host and the port of the published endpoint; `None` if the cluster publishes none.
+pub(super) async fn endpoint(
+    apiserver: SocketAddr,
+    access: Access,
+    until: Instant,
+) -> Result<Option<(String, u16)>, Trouble> {
+    let mut tls = (*access.tls).clone();
+    (tls.client_auth_cert_resolver, tls.resumption) = (Arc::new(NoClientCertificate), Resumption::disabled());
+    let mut connection = open_named(&apiserver.ip().to_string(), &[apiserver], Arc::new(tls).into(), until).await?;
+    let answer = connection.get(PATH, until).await?;
+    match answer.status {
+        200 => Ok(server(&answer.body)),
+        401 | 403 | 404 => Ok(None),
+        _ => Err(answer.into_failure().into()),
+    }
+}
+
+/// kubeadm generates the kubeconfig in the ConfigMap, with one cluster and one key a line.
+fn server(body: &str) -> Option<(String, u16)> {
+    let config_map: serde_json::Value = serde_json::from_str(body).ok()?;
+    let mut lines = config_map["data"]["kubeconfig"].as_str()?.lines();
+    let url: hyper::Uri = lines.find_map(|line| line.trim().strip_prefix("server: "))?.parse().ok()?;
+    Some((url.host()?.trim_matches(['[', ']']).to_owned(), url.port_u16().unwrap_or(443)))
+}

@@ -1,0 +1,179 @@
+//! The control plane endpoint: connects to it as a client would, and detects whether it is a load balancer.
+//!
+//! Behind a floating address, the API server that answers runs on the node that holds the address. Behind a load
+//! balancer it may run on any node. Unless `vip-provider` says which it is, each of these shows a load balancer:
+//!
+//! - The endpoint has another port than the API servers.
+//! - Its DNS name has several addresses of one family, or the address of a node.
+//! - Two connections that work at the same time lead to different API servers. If two nodes claim one floating
+//!   address, a connection breaks as soon as the packets go to the other node.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use defib_base::awake::{Instant, timeout_at};
+use defib_config::{Cluster, Vip, VipAddress};
+use defib_engine::observation::{Path, Why};
+use defib_engine::settings::VipProvider;
+use tokio::task::JoinSet;
+
+use super::kept::Kept;
+use super::kubernetes::{Connection, open_named};
+use super::named::{CachedName, dial_first};
+use super::{Trouble, cluster_info};
+
+/// At most this many further connections test for a load balancer. Other clients' connections come in between, so the
+/// first one may lead to the same API server.
+const TEST_CONNECTIONS_MAX: usize = 2;
+/// The time for looking up the port that clients use.
+const PORT_LOOKUP_WITHIN: Duration = Duration::from_secs(1);
+/// If no API server answered that request, it is repeated after this time.
+const PORT_LOOKUP_EVERY: Duration = Duration::from_secs(60);
+
+/// The control plane endpoint of one cluster.
+#[derive(Debug)]
+pub struct ControlPlaneEndpoint {
+    vip: Vip,
+    apiserver_port: u16,
+    nodes: Vec<IpAddr>,
+    credential: Option<Arc<Kept>>,
+    name: CachedName,
+    state: Mutex<EndpointState>,
+}
+
+#[derive(Debug)]
+struct EndpointState {
+    /// The configured port, or the one that the cluster publishes for its clients.
+    port: u16,
+    /// When to look that port up; `None`: never.
+    port_lookup_at: Option<Instant>,
+    /// The DNS name's newest addresses are several, or a node's.
+    has_balancing_name: bool,
+    /// Two connections at the same time have led to different API servers.
+    has_several_backends: bool,
+    /// The certificate of the previous probe.
+    certificate_sha256: String,
+}
+
+impl ControlPlaneEndpoint {
+    /// Returns `None` if the cluster has no endpoint. Opens no file and dials no server.
+    #[must_use]
+    pub fn new(cluster: &Cluster, credential: Option<Arc<Kept>>) -> Option<ControlPlaneEndpoint> {
+        let vip = cluster.vip.clone()?;
+        // Talos refuses anonymous requests, and has no such ConfigMap.
+        let looks_up_port = vip.has_default_port && cluster.talos.is_none();
+        let state = EndpointState {
+            port: vip.port(),
+            port_lookup_at: looks_up_port.then(Instant::now),
+            has_balancing_name: false,
+            has_several_backends: false,
+            certificate_sha256: String::new(),
+        };
+        Some(ControlPlaneEndpoint {
+            vip,
+            apiserver_port: cluster.ports.apiserver,
+            nodes: cluster.nodes.iter().map(|node| node.address).collect(),
+            credential,
+            name: CachedName::default(),
+            state: Mutex::new(state),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, EndpointState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// How a request reaches an API server, as far as that is known.
+    #[must_use]
+    pub fn path(&self) -> Path {
+        let state = self.state();
+        let is_load_balancer = match self.vip.provider {
+            _ if state.port != self.vip.port() => true,
+            Some(provider) => provider == VipProvider::LoadBalancer,
+            None => state.port != self.apiserver_port || state.has_balancing_name || state.has_several_backends,
+        };
+        if is_load_balancer { Path::LoadBalancer(state.port) } else { Path::Vip }
+    }
+
+    /// Opens a new connection.
+    ///
+    /// # Errors
+    /// [`Trouble`]. Without a credential, a port that accepts the connection gives [`Why::NoCredential`].
+    pub async fn open(&self, until: Instant) -> Result<Connection, Trouble> {
+        let addresses = self.addresses(until).await?;
+        let Some(credential) = &self.credential else {
+            dial_first(&addresses, until).await?;
+            return Err(Trouble::Unknown(Why::NoCredential));
+        };
+        open_named(&self.vip.host(), &addresses, credential.access(until).await?, until).await
+    }
+
+    async fn addresses(&self, until: Instant) -> Result<Vec<SocketAddr>, Trouble> {
+        let mut addresses = match &self.vip.address {
+            VipAddress::Socket(address) => vec![*address],
+            VipAddress::Name(name, _) => {
+                let addresses = self.name.addresses(name, until).await?;
+                let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
+                let names_node = addresses.iter().any(|address| self.nodes.contains(&address.ip()));
+                self.state().has_balancing_name = names_node || ipv4 > 1 || addresses.len() - ipv4 > 1;
+                addresses
+            }
+        };
+        let port = self.state().port;
+        addresses.iter_mut().for_each(|address| address.set_port(port));
+        Ok(addresses)
+    }
+
+    /// Resolves the name. If the configuration names no port, also asks the API servers which port their clients use:
+    /// with HAProxy on the nodes, port 6443 of the VIP would bypass it.
+    pub async fn prepare(&self, until: Instant) {
+        let (now, addresses) = (Instant::now(), self.addresses(until).await);
+        let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);
+        let (true, Some(credential), Ok(addresses)) = (is_due, &self.credential, addresses) else { return };
+        self.state().port_lookup_at = Some(now + PORT_LOOKUP_EVERY);
+        let until = until.min(now + PORT_LOOKUP_WITHIN);
+        let Ok(access) = credential.access(until).await else { return };
+        let mut requests = JoinSet::new();
+        for node in &self.nodes {
+            requests.spawn(cluster_info::endpoint(SocketAddr::new(*node, self.apiserver_port), access.clone(), until));
+        }
+        while let Some(result) = requests.join_next().await {
+            let Ok(Ok(published)) = result else { continue };
+            if let Some((host, port)) = published {
+                let resolved = timeout_at(until, super::named::addresses(&host, port)).await;
+                let is_ours = |other: &SocketAddr| addresses.iter().any(|own| own.ip() == other.ip());
+                if resolved.is_ok_and(|resolved| resolved.is_ok_and(|all| all.iter().any(is_ours))) {
+                    self.state().port = port;
+                }
+            }
+            self.state().port_lookup_at = None;
+            return;
+        }
+    }
+
+    /// Whether a second connection leads to another API server than `connection`. Connects only at the first probe,
+    /// and if another API server answers than before.
+    pub async fn leads_elsewhere(&self, connection: &Connection, until: Instant) -> bool {
+        let sha256 = &connection.certificate.sha256;
+        let has_changed = std::mem::replace(&mut self.state().certificate_sha256, sha256.clone()) != *sha256;
+        if !has_changed || self.vip.provider.is_some() || self.path() != Path::Vip {
+            return false;
+        }
+        for _ in 0..TEST_CONNECTIONS_MAX {
+            match self.open(until).await {
+                Ok(other) if other.certificate.sha256 == *sha256 => {}
+                result => return result.is_ok(),
+            }
+        }
+        false
+    }
+
+    /// Records that a connection still worked after a second one had led to another API server.
+    pub fn confirm_load_balancer(&self) {
+        self.state().has_several_backends = true;
+    }
+}
+
+#[cfg(test)]
+mod tests;

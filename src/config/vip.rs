@@ -1,0 +1,161 @@
+//! The keys `vip` and `vip-provider`: the control plane endpoint, through which clients reach the API servers.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU16;
+
+use defib_base::yaml::{Map, Walk};
+use defib_engine::settings::VipProvider;
+
+use super::fields::socket;
+
+pub(super) const PROVIDERS: [(&str, VipProvider); 4] = [
+    ("talos", VipProvider::Talos),
+    ("kube-vip", VipProvider::KubeVip),
+    ("keepalived", VipProvider::Keepalived),
+    ("load-balancer", VipProvider::LoadBalancer),
+];
+
+/// The control plane endpoint: a floating address, a load balancer or a DNS name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Vip {
+    /// Where it is.
+    pub address: VipAddress,
+    /// The configuration names no port.
+    pub has_default_port: bool,
+    /// What provides it; `None`: defib detects that.
+    pub provider: Option<VipProvider>,
+}
+
+/// An IP address or a DNS name, with a port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VipAddress {
+    /// An IP address.
+    Socket(SocketAddr),
+    /// A DNS name in lower case.
+    Name(String, u16),
+}
+
+impl Vip {
+    /// The IP address with the port; `None` for a DNS name.
+    #[must_use]
+    pub fn socket(&self) -> Option<SocketAddr> {
+        match self.address {
+            VipAddress::Socket(address) => Some(address),
+            VipAddress::Name(..) => None,
+        }
+    }
+
+    /// The IP address; `None` for a DNS name.
+    #[must_use]
+    pub fn ip(&self) -> Option<IpAddr> {
+        self.socket().map(|address| address.ip())
+    }
+
+    /// The IP address or the name, as a certificate must have it.
+    #[must_use]
+    pub fn host(&self) -> String {
+        match &self.address {
+            VipAddress::Socket(address) => address.ip().to_string(),
+            VipAddress::Name(name, _) => name.clone(),
+        }
+    }
+
+    /// The port.
+    #[must_use]
+    pub fn port(&self) -> u16 {
+        match self.address {
+            VipAddress::Socket(address) => address.port(),
+            VipAddress::Name(_, port) => port,
+        }
+    }
+}
+
+impl From<SocketAddr> for Vip {
+    fn from(address: SocketAddr) -> Vip {
+        Vip { address: VipAddress::Socket(address), has_default_port: false, provider: None }
+    }
+}
+
+impl fmt::Display for Vip {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.address {
+            VipAddress::Socket(address) => address.fmt(f),
+            VipAddress::Name(name, port) => write!(f, "{name}:{port}"),
+        }
+    }
+}
+
+/// Reads both keys of a cluster.
+pub(super) fn read(walk: &Walk<'_>, cluster: &Map<'_>, default_port: u16) -> Option<Vip> {
+    let provider = cluster.get("vip-provider").and_then(|node| {
+        if cluster.get("vip").is_none() {
+            walk.problem(node.place, "vip-provider needs the key \"vip\" in its cluster".to_owned());
+        }
+        let find = |text: &str| PROVIDERS.into_iter().find(|(word, _)| *word == text).map(|(_, provider)| provider);
+        let words = PROVIDERS.iter().map(|(word, _)| *word);
+        walk.word(node.place, walk.text(node, "vip-provider")?, "vip-provider", find, words)
+    });
+    let node = cluster.get("vip")?;
+    let text = walk.text(node, "vip")?;
+    let (address, has_default_port) = match dns_name(text) {
+        Some((name, port)) => (VipAddress::Name(name, port.unwrap_or(default_port)), port.is_none()),
+        None => (VipAddress::Socket(socket(walk, node, "vip", Some(default_port))?), text.parse::<IpAddr>().is_ok()),
+    };
+    Some(Vip { address, has_default_port, provider })
+}
+
+/// Parses `NAME` or `NAME:PORT`. The last label begins with a letter, so a mistyped IP address is not a name.
+fn dns_name(text: &str) -> Option<(String, Option<u16>)> {
+    let (name, port) = match text.split_once(':') {
+        Some((name, port)) => (name, Some(port.parse::<NonZeroU16>().ok()?.get())),
+        None => (text, None),
+    };
+    let name = name.strip_suffix('.').unwrap_or(name);
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+            && label.trim_matches('-') == label
+    };
+    let ends_in_word = name.rsplit('.').next()?.starts_with(|first: char| first.is_ascii_alphabetic());
+    (name.len() <= 253 && ends_in_word && name.split('.').all(is_label)).then(|| (name.to_ascii_lowercase(), port))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::Draft;
+
+    fn read(keys: &str) -> Result<Vip, String> {
+        let text = format!("clusters:\n  - {{ name: a, nodes: [{{ name: n, address: 192.0.2.1 }}], {keys} }}\n");
+        let config = Draft::new(Path::new("defib.yaml"), &text).end().map_err(|problems| problems.to_string())?;
+        Ok(config.clusters[0].vip.clone().unwrap())
+    }
+
+    #[test]
+    fn the_endpoint_is_an_ip_address_or_a_dns_name_with_an_optional_port() {
+        for (written, endpoint, has_default_port) in [
+            ("192.0.2.100", "192.0.2.100:6443", true),
+            ("192.0.2.100:8443", "192.0.2.100:8443", false),
+            ("fd00::100", "[fd00::100]:6443", true),
+            ("API.example.org.", "api.example.org:6443", true),
+            ("k8s:443", "k8s:443", false),
+        ] {
+            let vip = read(&format!("vip: \"{written}\"")).unwrap();
+            assert_eq!((vip.to_string().as_str(), vip.has_default_port), (endpoint, has_default_port));
+        }
+        for wrong in ["192.0.2.300", "192.0.2", "192.0.2.1oo", "https://api.example.org", "a..org", "-a.org", "a:0"] {
+            assert!(read(&format!("vip: \"{wrong}\"")).unwrap_err().contains("defib.yaml:2:"), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_provider_is_a_known_word_and_needs_an_endpoint() {
+        let provider = read("vip: 192.0.2.100, vip-provider: load-balancer").unwrap().provider;
+        assert_eq!(provider, Some(VipProvider::LoadBalancer));
+        assert!(read("vip: 192.0.2.100, vip-provider: kubevip").unwrap_err().contains("kube-vip"));
+        assert!(read("vip-provider: talos").unwrap_err().contains("needs the key \"vip\""));
+    }
+}
