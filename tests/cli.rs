@@ -33,6 +33,8 @@ mod logs;
 mod nets;
 #[path = "cli/notify.rs"]
 mod notify;
+#[path = "cli/outage.rs"]
+mod outage;
 #[path = "cli/prometheus.rs"]
 mod prometheus;
 #[path = "cli/proxmox.rs"]

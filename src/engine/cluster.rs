@@ -15,6 +15,7 @@ mod escalation;
 mod figures;
 mod holds;
 mod news;
+mod outage;
 mod outbox;
 mod propose;
 mod recover;
@@ -34,6 +35,7 @@ use commands::Desk;
 use decide::Judged;
 use escalation::Escalations;
 use holds::Holds;
+use outage::OutageTracker;
 use outbox::Outbox;
 use propose::Proposals;
 use relapse::Cures;
@@ -84,6 +86,7 @@ pub(crate) struct Cluster {
     router: Router,
     outbox: Outbox,
     pace: Pace,
+    outages: OutageTracker,
     status: Status,
 }
 
@@ -200,6 +203,7 @@ impl Cluster {
             desk: Desk::open(seed.pause.as_ref(), seed.now),
             outbox: Outbox::default(),
             pace: Pace { dirty: true, ..Pace::default() },
+            outages: OutageTracker::default(),
             status: Status::default(),
         }
     }
@@ -326,7 +330,8 @@ impl Cluster {
             _ => None,
         });
         let lifts = lifts.filter(|&tick| tick > now.mono).min();
-        let status = self.describe(&found, judged, &poll);
+        let mut status = self.describe(&found, judged, &poll);
+        status.outage = self.outages.update(&status);
         let Poll { batch, mut ready, .. } = poll;
         self.answer(&mut ready);
         if !self.policy.seen_once {
@@ -443,7 +448,9 @@ impl Cluster {
             unknown: self.tracked.iter().filter_map(unknown).collect(),
             incidents: self.incidents.open(),
             outages_over: self.incidents.outages_over(poll.now.mono),
-            outage_ended: self.tracked.outage_ended(),
+            outage: None,
+            pending: self.tracked.keys_where(Tracked::is_pending).collect(),
+            unverified: self.tracked.keys_where(Tracked::is_hearsay).collect(),
             decisions: judged
                 .into_iter()
                 .map(|one| status::Decision {

@@ -75,6 +75,8 @@ pub enum Lift {
     Journal,
     /// When an operator changes it.
     Person,
+    /// When an operator leaves the mode `observe`.
+    Mode,
     /// When an operator approves the proposed run.
     Approval,
     /// When an operator acknowledges it.
@@ -101,7 +103,7 @@ impl Lift {
             },
             Lift::RunEnds => "until that run ends".to_owned(),
             Lift::Journal => "until the journal can be written".to_owned(),
-            Lift::Person => "until an operator changes this".to_owned(),
+            Lift::Person | Lift::Mode => "until an operator changes this".to_owned(),
             Lift::Approval => "until an operator approves it (defib approve)".to_owned(),
             Lift::Ack => "until an operator acknowledges it (defib ack)".to_owned(),
             Lift::Patient => "until that changes".to_owned(),

@@ -11,6 +11,7 @@
 //!   cause that keeps returning stays the root in between.
 //! - **A warning stays the root while its effect lasts**, for ten minutes after its own end. A kill frees memory, and a
 //!   burst on a disk ends by itself: nobody has repaired that. A loss that has ended gives way to what is left.
+//! - **An incident stays open between OOM kills**, while the last kill is still reported.
 //! - **A change is written to the journal when it has lasted for five seconds.** By then defib has seen the findings
 //!   that follow from one cause, and knows whether its own network is down. The end of an incident, and an incident
 //!   that defib acts on, are written at once.
@@ -190,9 +191,10 @@ impl Incidents {
         self.last_seen = Some((open.clone(), by.map(|(run, since)| (run.to_owned(), since))));
         self.take_up(open, now);
         let before = self.look_again(now);
-        self.known.iter_mut().for_each(|one| one.is.findings.clear());
+        let findings = self.known.iter_mut().flat_map(|one| std::mem::take(&mut one.is.findings));
+        let kills: BTreeSet<FindingKey> = findings.filter(is_kill).collect();
         let alone = self.alone(open, act, before);
-        for group in groups(open, |key| !alone.contains(key)) {
+        for group in groups_from(open, |key| hurts(key) || kills.contains(key), |key| !alone.contains(key)) {
             self.place(group, open, None, (before, now));
         }
         let after = act.map_or("", |act| act.run);
@@ -417,8 +419,17 @@ impl Known {
 
 /// The groups of `these` findings that explain each other, the earliest first.
 fn groups(open: &Open, these: impl Fn(&FindingKey) -> bool) -> Vec<BTreeSet<FindingKey>> {
+    groups_from(open, hurts, these)
+}
+
+/// The same, where only a finding that `starts_group` needs no other one.
+fn groups_from(
+    open: &Open,
+    starts_group: impl Fn(&FindingKey) -> bool,
+    these: impl Fn(&FindingKey) -> bool,
+) -> Vec<BTreeSet<FindingKey>> {
     let mut groups: Vec<BTreeSet<FindingKey>> = Vec::new();
-    for key in open.keys().filter(|key| hurts(key) && these(key)) {
+    for key in open.keys().filter(|key| starts_group(key) && these(key)) {
         let mut group = BTreeSet::from([key.clone()]);
         let mut effects = vec![key];
         while let Some(effect) = effects.pop() {
@@ -437,6 +448,11 @@ fn groups(open: &Open, these: impl Fn(&FindingKey) -> bool) -> Vec<BTreeSet<Find
 
 fn hurts(key: &FindingKey) -> bool {
     diagnosis::rule(key.rule).is_some_and(|rule| rule.class.hurts())
+}
+
+/// Whether the finding reports a recent OOM kill in the control plane.
+fn is_kill(key: &FindingKey) -> bool {
+    diagnosis::rule(key.rule).is_some_and(|rule| matches!(rule.part, Part::ApiMemory | Part::EtcdMemory))
 }
 
 fn reach(group: &BTreeSet<FindingKey>) -> Option<Layer> {

@@ -61,6 +61,8 @@ pub enum Record {
         lifts: String,
         /// The playbook has nothing to do on this node, so it does not count as blocked there.
         elsewhere: bool,
+        /// The mode `act` and a permission in the configuration would lift it.
+        lacks_permission: bool,
     },
     /// A run was chosen. It starts after a while unless somebody pauses it.
     Announced {

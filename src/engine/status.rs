@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::finding::{Class, FindingKey, Layer, Subject};
+use crate::finding::{Class, FindingKey, Layer, Loss, Subject};
 use crate::harm::Harm;
 use crate::hold::{AUTHORITY, Hold, Judgement};
 use crate::incident::Incident;
@@ -40,8 +40,12 @@ pub struct Status {
     pub incidents: Vec<Incident>,
     /// How many outages ended in the last ten minutes.
     pub outages_over: u32,
-    /// When the last outage of the last ten minutes ended; `None`: there was none.
-    pub outage_ended: Option<UnixMs>,
+    /// The current outage, or one that ended within the last hour.
+    pub outage: Option<OutagePeriod>,
+    /// The faults that are seen, but have not lasted long enough for their findings to open.
+    pub pending: Vec<FindingKey>,
+    /// The open findings that rest only on received log lines, which anybody could have sent.
+    pub unverified: BTreeSet<FindingKey>,
     /// What defib would do about the open findings, or why it is blocked.
     pub decisions: Vec<Decision>,
     /// Every window of every playbook's limits, from the ledger.
@@ -72,6 +76,15 @@ pub struct Status {
     pub store_answers: bool,
     /// The newest changes in the cluster, and those before the open findings.
     pub changes: Arc<[Changed]>,
+}
+
+/// The start and the end of an outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutagePeriod {
+    /// When its first evidence was seen.
+    pub began: UnixMs,
+    /// When defib confirmed its end; `None`: it lasts.
+    pub ended: Option<UnixMs>,
 }
 
 /// A fault that began on most nodes together, and that nothing beneath explains. Its cause is something that they
@@ -177,6 +190,12 @@ impl Unknown {
     pub fn doubts_layer(&self) -> bool {
         self.class.hurts() && self.why.not_asked().is_none_or(|probe| probe == self.layer.probe())
     }
+
+    /// Whether it is unknown only because the configuration has no source for it.
+    #[must_use]
+    pub fn is_not_configured(&self) -> bool {
+        self.why.not_asked().is_some()
+    }
 }
 
 /// One playbook on one node, with its checks.
@@ -255,11 +274,29 @@ impl Status {
         self.findings.iter().filter(hurts).filter(move |one| !follows(one))
     }
 
-    /// Whether defib cannot exclude an outage, because a condition is unknown. Unknown risks do not count: most of them
-    /// need one more credential, or a second look.
+    /// The open findings, without those that come and go and are absent now.
+    pub fn present(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| !self.passing.contains(&finding.key))
+    }
+
+    /// Since when the present findings show an outage; `None`: they show none. It is also an outage if every node has
+    /// lost its API server. While defib is cut off, its failed probes show nothing about the cluster.
     #[must_use]
-    pub fn blind(&self) -> bool {
-        self.unknown.iter().any(|unknown| unknown.class.hurts())
+    pub fn outage_evidence_since(&self) -> Option<UnixMs> {
+        let of_class = |class| self.present().filter(move |finding| finding.class == class);
+        let api_lost_since = |node: &NodeName| {
+            let own = of_class(Class::Degraded(Loss::Api)).filter(|finding| finding.key.subject.node() == Some(node));
+            own.map(|finding| finding.since).min()
+        };
+        let latest = |since: Option<UnixMs>, node| Some(since.max(Some(api_lost_since(node)?)));
+        let all_lost_since = self.figures.keys().try_fold(None, latest).flatten();
+        of_class(Class::Outage).map(|finding| finding.since).chain(all_lost_since).min().filter(|_| !self.cut_off)
+    }
+
+    /// Whether the configuration has a credential with which defib asks the servers of this layer.
+    #[must_use]
+    pub fn monitors(&self, layer: Layer) -> bool {
+        self.unknown.iter().all(|unknown| unknown.why.not_asked() != Some(layer.probe()))
     }
 
     /// The open findings of one layer about one subject.

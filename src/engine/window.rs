@@ -53,6 +53,8 @@ pub struct Windows {
     readiness: BTreeMap<NodeName, (bool, Option<Tick>)>,
     /// When the VIP last led to a closed port, or to an API server that was not ready.
     pub(crate) vip_misled: Option<Tick>,
+    /// When the probe of the VIP last failed.
+    pub(crate) vip_failed: Option<Tick>,
     /// When the hypervisor last reported that a running VM used its processors.
     worked: BTreeMap<NodeName, Tick>,
 }
@@ -198,6 +200,9 @@ impl Windows {
         ) = (&observation.target, &observation.seen)
         {
             self.vip_misled = Some(at);
+        }
+        if let (Target::Vip(_), Seen::Unhealthy(_)) = (&observation.target, &observation.seen) {
+            self.vip_failed = Some(at);
         }
         self.see_readiness(observation);
         let facts = match &observation.seen {

@@ -301,6 +301,9 @@ pub struct Hold {
     /// The playbook has nothing to do on this node, so it is not blocked there.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub elsewhere: bool,
+    /// The mode `act` and a permission in the configuration would lift it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_permission: bool,
 }
 
 /// A run that starts after a while.

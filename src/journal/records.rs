@@ -76,15 +76,18 @@ pub fn row(record: &Record, cluster: &str, at: UnixMs, boot: Option<&Boot>) -> N
             findings: findings.iter().map(named).collect(),
             text: text.clone(),
         }),
-        Record::Hold { playbook, node, check, raised, text, lifts, elsewhere } => Body::Hold(body::Hold {
-            playbook: playbook.clone(),
-            node: node.clone(),
-            check: (*check).to_owned(),
-            change: change(*raised),
-            text: text.clone(),
-            lifts: lifts.clone(),
-            elsewhere: *elsewhere,
-        }),
+        Record::Hold { playbook, node, check, raised, text, lifts, elsewhere, lacks_permission } => {
+            Body::Hold(body::Hold {
+                playbook: playbook.clone(),
+                node: node.clone(),
+                check: (*check).to_owned(),
+                change: change(*raised),
+                text: text.clone(),
+                lifts: lifts.clone(),
+                elsewhere: *elsewhere,
+                lacks_permission: *lacks_permission,
+            })
+        }
         Record::Announced { run, playbook, node, text } => Body::Announced(body::Announced {
             run: run.clone(),
             playbook: playbook.clone(),

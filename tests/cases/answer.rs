@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use defib::api::{Level, Sure};
-use defib_engine::diagnosis;
+use defib_engine::diagnosis::{self, Rule};
 use defib_engine::finding::{Class, FindingKey, Layer};
 use defib_engine::status::{Finding, Status};
 use serde::{Deserialize, Serialize};
@@ -36,6 +36,11 @@ pub(crate) struct Told {
     unknown: BTreeSet<Key>,
     /// Without one the findings about hosts are not judged, nor listed as unknown.
     hypervisor: bool,
+    /// The unknown findings that need a credential that is not configured.
+    not_configured: BTreeSet<Key>,
+    /// The rules whose main probe has no source.
+    without_source: BTreeSet<&'static str>,
+    has_credential: bool,
 }
 
 /// How an answer compares with the right one.
@@ -52,6 +57,10 @@ impl Answer {
     pub(crate) fn grade(&self, told: &Told, whole: &Told) -> Grade {
         let answer = &told.answer;
         let is_state = match self.state {
+            // A healthy cluster is healthy with every credential.
+            Level::Well => answer.state == Level::Well || answer.state == Level::Unknown && !told.has_credential,
+            // Only a credential that is not configured would show it.
+            Level::Outage | Level::Degraded if answer.state < self.state && told.lacks_credential_for(whole) => true,
             // What only bars our own way may be no part of what is asked here; nor may a risk be.
             Level::Unknown | Level::Risk => answer.state <= self.state.max(Level::Risk),
             // People lose nothing by it. Whoever lacks the credential that shows it must say that it cannot be told.
@@ -86,6 +95,14 @@ impl Told {
         whole.open.get(key).is_some_and(|causes| self.answer.state < Level::Degraded || explained(causes))
     }
 
+    /// The worst findings that are open with all credentials each need one that is missing here.
+    fn lacks_credential_for(&self, whole: &Told) -> bool {
+        let level = |key: &Key| Level::of_rule(&key.0);
+        let worst = whole.open.keys().filter_map(level).max().filter(|worst| *worst >= Level::Degraded);
+        let is_unseen = |key: &Key| self.not_configured.contains(key) || self.without_source.contains(key.0.as_str());
+        worst.is_some() && whole.open.keys().filter(|key| level(key) == worst).all(is_unseen)
+    }
+
     fn cannot_tell(&self, key: &Key) -> bool {
         let judged = self.hypervisor || diagnosis::rule(&key.0).is_none_or(|rule| rule.layer() != Layer::Host);
         self.unknown.contains(key) || !judged
@@ -100,12 +117,17 @@ pub(crate) fn tell(text: &str, credentials: &str) -> Result<Told, String> {
     let (root, node) = root(status).map(named).unzip();
     let acts = stage.acts().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
     let open = |one: &Finding| (named(&one.key), one.explained_by.iter().map(named).collect());
+    let not_configured = status.unknown.iter().filter(|unknown| unknown.is_not_configured());
+    let lacks_source = |rule: &&&Rule| rule.reads.first().is_some_and(|kind| !stage.has_source(*kind));
     Ok(Told {
         answer: Answer { state, root, node, acts },
         sure: Sure::of(status),
         open: status.findings.iter().map(open).collect(),
         unknown: status.unknown.iter().map(|one| named(&one.key)).collect(),
         hypervisor: credentials.contains("hypervisor"),
+        not_configured: not_configured.map(|unknown| named(&unknown.key)).collect(),
+        without_source: diagnosis::ALL.iter().filter(lacks_source).map(|rule| rule.name).collect(),
+        has_credential: super::ALL.iter().any(|name| credentials.contains(name)),
     })
 }
 

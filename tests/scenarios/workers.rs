@@ -13,7 +13,10 @@ const VERSION: &str = "v1.34.4";
 
 /// What was said of single workers.
 #[derive(Default)]
-pub(super) struct Workers(BTreeMap<String, Said>);
+pub(super) struct Workers {
+    workers: BTreeMap<String, Said>,
+    control_plane_ready: BTreeMap<String, bool>,
+}
 
 #[derive(Default)]
 struct Said {
@@ -23,9 +26,15 @@ struct Said {
 }
 
 impl Workers {
+    /// `cp1 node: NotReady`, or `Ready`.
+    pub(super) fn set_control_plane(&mut self, name: &str, clause: &str) -> bool {
+        self.control_plane_ready.insert(name.to_owned(), clause == "Ready");
+        ["Ready", "NotReady"].contains(&clause)
+    }
+
     /// `worker NAME: clause`.
     pub(super) fn set(&mut self, name: &str, clause: &str, now: Tick) -> Result<bool, String> {
-        let said = self.0.entry(name.to_owned()).or_default();
+        let said = self.workers.entry(name.to_owned()).or_default();
         let number = |word: &str| word.parse::<u64>().map_err(|_| format!("`{word}` is no number"));
         let Worker { lost, changes, version, machine, vm, .. } = &mut said.worker;
         let usual = WorkerMachine {
@@ -61,12 +70,17 @@ impl Workers {
     }
 
     /// `leases`: how many have stopped, of how many, and since when.
-    pub(super) fn facts(&self, (stopped, all, since): (u64, u64, Tick), sent: Tick) -> Facts {
+    pub(super) fn facts<'a>(
+        &self,
+        control_planes: impl Iterator<Item = &'a String>,
+        (stopped, all, since): (u64, u64, Tick),
+        sent: Tick,
+    ) -> Facts {
         let leases = super::leases::of_nodes((stopped, all, since), sent);
         let silent = if leases.most_stopped() { 0 } else { leases.stopped };
         let one = |number: u64| {
             let name = format!("node{number}");
-            let said = self.0.get(&name);
+            let said = self.workers.get(&name);
             let mut worker = said.map(|said| said.told(sent)).unwrap_or_default();
             if number > all - silent {
                 let changed_ago = sent.since(since).saturating_sub(NodeLeases::STILL_AFTER);
@@ -77,7 +91,14 @@ impl Workers {
         };
         let troubled: Vec<Worker> = (1..=all).filter_map(one).collect();
         let lost = troubled.iter().filter(|worker| worker.lost).count() as u64;
-        Facts { all: Some(all), lost, troubled, well_versions: vec![VERSION.to_owned()] }
+        let is_ready = |name: &String| (name.clone(), self.control_plane_ready.get(name) != Some(&false));
+        Facts {
+            all: Some(all),
+            lost,
+            troubled,
+            well_versions: vec![VERSION.to_owned()],
+            control_plane_ready: control_planes.map(is_ready).collect(),
+        }
     }
 }
 

@@ -98,6 +98,7 @@ impl World {
                 Some(("our", "safety nets")) => self.set_nets(clause),
                 Some(("our", what)) => self.set_credential(what, clause, now)?,
                 Some(("worker", name)) => self.workers.set(name, clause, now)?,
+                Some((node, "node")) => self.workers.set_control_plane(node, clause),
                 Some((host, "host")) => self.hypervisors.set_host(host, clause)?,
                 Some((node, "vm")) => self.hypervisors.set_vm(node, clause)?,
                 Some((node, part)) => {
@@ -250,7 +251,9 @@ impl World {
                 ..Vip::default()
             }),
             (Target::Own(_), _) if kind == ProbeKind::Logs => Facts::Logs(self.logs(sent)),
-            (Target::Own(_), _) if kind == ProbeKind::Workers => Facts::Workers(self.workers.facts(self.leases, sent)),
+            (Target::Own(_), _) if kind == ProbeKind::Workers => {
+                Facts::Workers(self.workers.facts(self.nodes.keys(), self.leases, sent))
+            }
             (Target::Own(_), _) if kind == ProbeKind::Snapshots => Facts::Snapshots(self.snapshots.clone()),
             (Target::Own(_), _) if kind == ProbeKind::SafetyNets => Facts::SafetyNets(self.nets.clone()),
             (Target::Own(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_facts(),

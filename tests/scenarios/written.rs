@@ -70,7 +70,10 @@ impl Written {
         });
         let now = wall(sent).0;
         let last = self.ended.as_ref().map(|(line, at)| format!("{} stderr F {line}", stamp(*at)));
+        let exit_code = self.ended.as_ref().and_then(|(line, _)| line.strip_prefix("nothing, and exits with "));
+        let event = exit_code.map_or_else(String::new, |code| format!("exit event c0ffee c0ffee exit_status:{code} "));
         let ended = last.and_then(|line| last_words::read(&line, now));
+        let ended = ended.map(|ending| last_words::by_exit_code(ending, "c0ffee", &event));
         let said = KubeletLog { ended, ..klog::read(&line.unwrap_or_default(), now) };
         image_pull::complete(said, &pull.unwrap_or_default(), now)
     }

@@ -53,3 +53,14 @@ fn the_key_that_allows_each_playbook_is_right() -> Result<(), String> {
     }
     Ok(())
 }
+
+/// Without `--rev` each member hashes up to its own newest revision, and healthy members differ.
+#[test]
+fn every_comparison_of_etcd_hashes_names_a_revision() -> Result<(), String> {
+    let mut pages = super::files(super::root().join("docs"), "md")?;
+    pages.push(super::root().join("README.md"));
+    let text = pages.iter().map(|page| super::read(page)).collect::<Result<String, _>>()?.replace("\\\n", " ");
+    let commands: Vec<&str> = text.lines().filter(|line| line.contains("endpoint hashkv")).collect();
+    assert!(!commands.is_empty() && commands.iter().all(|line| line.contains(" --rev ")), "{commands:#?}");
+    Ok(())
+}

@@ -70,16 +70,16 @@ impl Scene<'_> {
 
     /// The state and what it means, beside the duration in large digits.
     fn banner(&self) -> Vec<Line> {
-        let Headline { state: level, sentence, .. } = &self.state.headline;
+        let (level, title, sentence) = self.state.headline.summary();
         let lasts = self.watch.lasts(self.state, self.now);
         let urgent = level.urgency() >= Level::Degraded.urgency() && self.width >= 72;
         let digits =
-            lasts.filter(|lasts| urgent && *lasts < LARGE_BELOW).map(|lasts| large(&clock(lasts), colour(*level)));
+            lasts.filter(|lasts| urgent && *lasts < LARGE_BELOW).map(|lasts| large(&clock(lasts), colour(level)));
         let digits = digits.unwrap_or_default();
         let width = self.width - digits.first().map_or(0, Line::width);
         let first = joined([
             line(" ", PLAIN),
-            line(format!(" {} {} ", level.sign(), level.title().to_uppercase()), BADGE.patch(colour(*level))),
+            line(format!(" {} {} ", level.sign(), title.to_uppercase()), BADGE.patch(colour(level))),
             line(format!(" {}", self.state.cluster), BOLD),
             line(lasts.map_or_else(String::new, |lasts| format!(" for {}", whole(lasts))), BOLD),
         ]);

@@ -190,7 +190,8 @@ impl Screen {
 
 /// `✗ Outage`.
 fn title(state: &State) -> Line {
-    signed(&format!("{} {}", state.headline.state.sign(), state.headline.state.title()))
+    let (level, title, _) = state.headline.summary();
+    signed(&format!("{} {title}", level.sign()))
 }
 
 /// The first line: the mode, the clusters at a glance, and whether the screen is live.

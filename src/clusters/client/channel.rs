@@ -7,6 +7,7 @@
 //!   within the same deadline.
 //! - A held connection that does not answer does not show whether the process or the machine is gone. defib dials the
 //!   address at the same time, and the failure names the stage that failed.
+//! - A held connection is dropped when the server's certificate expires.
 //! - defib sends no HTTP/2 pings, because Talos answers them with GOAWAY.
 //! - The end of a held connection calls [`OnDisconnect`]. It is read from the stream itself, which HTTP/2 always reads,
 //!   also while no request is under way.
@@ -38,6 +39,7 @@ use tonic::codegen::{Service, http};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
+use super::connection_age::ConnectionAge;
 use super::disconnect::{Line, OnDisconnect};
 use super::{CONNECT_WITHIN, Trouble, detail, failure, tls, turn};
 use dialling::{DIALS_FOR, Dial, Dialling};
@@ -62,6 +64,7 @@ pub type Made<Speaker> = Pin<Box<dyn Future<Output = Result<Speaker, Status>> + 
 struct Open<Speaker> {
     speaker: Speaker,
     line: Line,
+    age: ConnectionAge,
 }
 
 impl<Speaker> Drop for Open<Speaker> {
@@ -122,6 +125,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
         question: impl Fn(Speaker) -> F,
     ) -> Result<T, Trouble> {
         let until = Instant::now() + deadline;
+        self.held().take_if(|open| !open.age.is_current());
         let held = self.held().as_ref().map(|open| open.speaker.clone());
         if let Some(speaker) = held {
             let lead = LEAD_MAX.min(deadline * 2 / 3);
@@ -189,13 +193,15 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
             (self.address, self.speaker, Arc::clone(&self.open), self.on_disconnect.line());
         async move {
             let made = async {
-                let (channel, _) = dial(address, &config, until, line.clone(), tell).await?;
+                let (channel, certificate) = dial(address, &config, until, line.clone(), tell).await?;
                 let made = timeout_at(until, speaker(channel)).await;
-                made.map_err(|_| Failure::Timeout(Stage::Handshake))?.map_err(|status| of_status(&status))
+                let speaker =
+                    made.map_err(|_| Failure::Timeout(Stage::Handshake))?.map_err(|status| of_status(&status))?;
+                Ok((speaker, ConnectionAge::new(&[certificate], None)))
             };
-            let speaker = made.await.map_err(|trouble| refused(trouble, &line))?;
+            let (speaker, age) = made.await.map_err(|trouble| refused(trouble, &line))?;
             *open.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(Open { speaker: speaker.clone(), line: line.clone() });
+                Some(Open { speaker: speaker.clone(), line: line.clone(), age });
             Ok((speaker, line))
         }
     }

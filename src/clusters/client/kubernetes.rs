@@ -35,6 +35,7 @@ use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 
 use super::certificate::{not_after, unix_ms};
+use super::connection_age::ConnectionAge;
 use super::disconnect::{Line, OnDisconnect};
 use super::failure::{dial, of_io};
 use super::kept::{Access, Kept};
@@ -53,6 +54,10 @@ pub(super) const HEAD_BYTES_MAX: usize = 16 * 1024;
 /// When a server does not answer, its address is dialled once more at most this long before the deadline. This is a
 /// little longer than a dial may take, so that the dial ends first.
 const BESIDE_MAX: Duration = CONNECT_WITHIN.saturating_add(Duration::from_millis(100));
+
+/// A held connection is replaced after this time. An API server reloads its certificate without closing connections, so
+/// only a new handshake shows a bad one.
+const HELD_FOR_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// An API server's answer, with a status other than 401 and 403.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -213,6 +218,7 @@ pub struct Connection {
     sender: SendRequest<Empty<Bytes>>,
     driver: AbortHandle,
     line: Line,
+    age: ConnectionAge,
     /// A request was sent and is not answered yet.
     busy: Arc<AtomicBool>,
     /// The limit of an answer's body.
@@ -272,6 +278,7 @@ async fn greet(
     let mut begun = connected;
     let stream = turn::taken(until, shake, || begun = Instant::now()).await?;
     let agreed = Instant::now();
+    let age = ConnectionAge::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(HELD_FOR_MAX));
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| Shown::of(leaf));
     let (sender, connection) = Builder::new()
         .max_buf_size(HEAD_BYTES_MAX)
@@ -295,6 +302,7 @@ async fn greet(
         sender,
         driver: driver.abort_handle(),
         line,
+        age,
         busy,
         body_bytes_max: BODY_BYTES_MAX,
         connect: connected.saturating_duration_since(began),
@@ -308,9 +316,9 @@ impl Connection {
         !self.sender.is_closed()
     }
 
-    /// Whether it is open, and was opened with this credential.
+    /// Whether it is open, was opened with this credential, and still shows what a new client would get.
     pub(super) fn serves(&self, access: &Access) -> bool {
-        self.is_open() && self.access.is(access)
+        self.is_open() && self.access.is(access) && self.age.is_current()
     }
 
     /// With another limit for the body of an answer.

@@ -8,6 +8,7 @@ pub mod certificate;
 pub mod channel;
 pub mod cluster_api;
 mod cluster_info;
+mod connection_age;
 pub mod credential;
 pub mod disconnect;
 pub mod endpoint;

@@ -14,9 +14,9 @@ use super::{Trouble, detail};
 
 const PATH: &str = "/api/v1/nodes?resourceVersion=0&includeObject=None";
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
-/// Enough for [`NODES_MAX`] rows.
-const BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Kubernetes supports at most this many nodes. Further ones are ignored.
+/// Enough for several times [`NODES_MAX`] rows. A larger list is a failure, and is never read in part.
+const BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Kubernetes supports at most this many nodes.
 pub(crate) const NODES_MAX: usize = 5_000;
 
 /// What Kubernetes knows of a node.
@@ -90,7 +90,7 @@ fn read(body: &str) -> Option<Vec<Listed>> {
         };
         Some(Listed { name: detail(cell(Some(name))?), ready: has(Some(status), "Ready"), node })
     };
-    table.rows.iter().flatten().take(NODES_MAX).map(listed).collect()
+    table.rows.iter().flatten().map(listed).collect()
 }
 
 #[cfg(test)]
@@ -108,6 +108,9 @@ mod tests {
         let second = Node { cordoned: true, ..Node::default() };
         let listed = |name: &str, ready, node| Listed { name: name.to_owned(), ready, node };
         assert_eq!(read(table), Some(vec![listed("cp1", true, first), listed("w1", false, second)]));
+        let rows = vec![r#"{"cells":["w","NotReady"]}"#; 7_000].join(",");
+        let large = format!(r#"{{"columnDefinitions":[{{"name":"Name"}},{{"name":"Status"}}],"rows":[{rows}]}}"#);
+        assert_eq!(read(&large).map(|nodes| nodes.len()), Some(7_000), "no row is dropped");
         let empty = r#"{"columnDefinitions":[{"name":"Name"},{"name":"Status"}],"rows":null}"#;
         assert_eq!(read(empty), Some(Vec::new()));
         for other in ["", "ok", r#"{"kind":"NodeList","items":[]}"#, &empty.replace("null", r#"[{"cells":[1]}]"#)] {

@@ -72,7 +72,8 @@ fn people_allow_it(case: &Case<'_>) -> Result<Reason, Hold> {
         return Ok(reason!("{by} started it{unproven}", by = person.by, unproven));
     }
     if case.mode == Mode::Observe {
-        return hold(reason!("the mode is `observe`. Set `mode: ask` or `mode: act` in defib.yaml to allow repairs"));
+        let reason = reason!("the mode is `observe`. Set `mode: ask` or `mode: act` in defib.yaml to allow repairs");
+        return CHECK.hold(reason, Lift::Mode);
     }
     if let Some(unread) = case.view.unread() {
         let reason = reason!(

@@ -5,9 +5,10 @@ use std::time::Duration;
 use super::tracked::Tracked;
 use super::{Cluster, Poll, figures};
 use crate::diagnosis::Rule;
-use crate::finding::{Class, Evidence, FindingKey, Subject, Verdict};
+use crate::finding::{Class, Evidence, FindingKey, Layer, Subject, Verdict};
 use crate::incident::{Act, Open, Places, Sign};
 use crate::observation::{ProbeKind, Target};
+use crate::reason::UnknownReason;
 use crate::record::Record;
 use crate::status::{self, Shared};
 use crate::time::Now;
@@ -15,6 +16,22 @@ use crate::view::View;
 
 /// A fault that begins on most nodes within this time is one fault of all of them.
 pub(super) const SHARED_WITHIN: Duration = Duration::from_secs(5 * 60);
+
+/// The rule's verdict. Without a credential for a server defib sees only its port. What that leaves unknown about etcd,
+/// or about the cluster as a whole, is unknown because it is not configured, whatever the port does.
+fn assess(view: &View<'_>, rule: &Rule, subject: &Subject, was_open: bool) -> Verdict {
+    let (verdict, layer) = ((rule.assess)(view, subject, was_open), rule.layer());
+    let lacks_credential = || {
+        let applies = layer == Layer::Etcd || *subject == Subject::Cluster && rule.reads.contains(&layer.probe());
+        applies && layer.probe().connects_alone() && !view.settings.sources.contains(&layer.probe())
+    };
+    match verdict {
+        Verdict::Unknown(why) if why.not_asked().is_none() && lacks_credential() => {
+            Verdict::Unknown(UnknownReason::NotAsked(layer.probe()))
+        }
+        verdict => verdict,
+    }
+}
 
 /// What the lines that a node has sent say of a risk that is unknown for want of its kernel's log.
 fn hearsay(view: &View<'_>, rule: &Rule, subject: &Subject, verdict: &Verdict) -> Option<Evidence> {
@@ -35,7 +52,7 @@ impl Cluster {
         let mut tracks = std::mem::take(&mut self.tracked);
         for (key, tracked) in tracks.ground_up() {
             let (rule, was_open) = (tracked.rule, tracked.latch.open_since().is_some());
-            let verdict = (rule.assess)(&self.view(poll), &key.subject, was_open);
+            let verdict = assess(&self.view(poll), rule, &key.subject, was_open);
             let timing = self.timing(rule);
             let raised = matches!(verdict, Verdict::Raised(_)) && !was_open;
             if raised && tracked.latch.pending_since().is_none() && rule.class.hurts() {

@@ -57,5 +57,6 @@ fn record((playbook, node, check): &Key, hold: Option<&Hold>, now: Tick) -> Reco
         text: hold.map_or_else(String::new, |hold| hold.reason.to_string()),
         lifts: hold.map_or_else(String::new, |hold| hold.lifts.describe(now)),
         elsewhere: hold.is_some_and(|hold| hold.lifts == Lift::Elsewhere),
+        lacks_permission: hold.is_some_and(|hold| matches!(hold.lifts, Lift::Mode | Lift::Armed | Lift::Approval)),
     }
 }

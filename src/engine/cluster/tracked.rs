@@ -126,6 +126,16 @@ impl Tracked {
         self.unknown.clone().or_else(early)
     }
 
+    /// It is a fault that is seen now, and has not lasted long enough to open.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.raised && self.rule.class != Class::Advice && self.open_since().is_none()
+    }
+
+    /// It is open only because of received log lines.
+    pub(crate) fn is_hearsay(&self) -> bool {
+        self.hearsay.is_some()
+    }
+
     /// It is open, or may be soon, or is unknown.
     pub(crate) fn may_last(&self) -> bool {
         self.latch.open_since().or(self.latch.pending_since()).is_some() || self.unknown.is_some()
@@ -300,10 +310,9 @@ impl Tracks {
         self.iter().filter_map(move |(key, one)| Some((key, doubted((key, one))?)))
     }
 
-    /// When the last outage ended.
-    pub(crate) fn outage_ended(&self) -> Option<UnixMs> {
-        let outages = self.values().filter(|one| one.rule.class == Class::Outage);
-        outages.filter_map(|one| one.closed).max_by_key(|at| at.mono).map(|at| at.wall)
+    /// The keys of those that meet the condition, in order.
+    pub(crate) fn keys_where(&self, condition: fn(&Tracked) -> bool) -> impl Iterator<Item = FindingKey> {
+        self.iter().filter(move |(_, tracked)| condition(tracked)).map(|(key, _)| key.clone())
     }
 
     /// In no particular order.

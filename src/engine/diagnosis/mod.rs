@@ -83,6 +83,8 @@ pub static ALL: &[&Rule] = &[
     &machine::kubelet_down::RULE,
     &machine::pods_not_written::RULE,
     &machine::kubelet_wedged::RULE,
+    &machine::kubelet_unhealthy::RULE,
+    &machine::node_not_ready::RULE,
     &machine::watchdog_off::RULE,
     &machine::back_off_uncapped::RULE,
     &machine::logs_not_shipped::RULE,
@@ -154,6 +156,9 @@ pub const ETCD_QUORUM_LOST: &str = etcd::quorum_lost::RULE.name;
 
 /// The finding that says that etcd has no leader.
 pub const ETCD_NO_LEADER: &str = etcd::no_leader::RULE.name;
+
+/// The finding that says that a control-plane node is NotReady.
+pub const NODE_NOT_READY: &str = machine::node_not_ready::RULE.name;
 
 /// The rule with this public name.
 #[must_use]

@@ -8,7 +8,8 @@ pub(super) const ETCD_LOG: &str =
     "See its log on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.";
 pub(super) const API_LOG: &str =
     "See its log on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.";
-pub(super) const KUBELET_LOG: &str = "If there is no container, see why: `journalctl -u kubelet -n 100 --no-pager`.";
+pub(super) const KUBELET_LOG: &str = "If the log names no cause, see whether both services run: `systemctl is-active kubelet containerd`. If one does not, see why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.";
+pub(super) const END_BACK_OFF: &str = "When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.";
 pub(super) const RENEW: &str =
     "If the CAs at the end of that list are valid, run `kubeadm certs renew all` on every control-plane node.";
 pub(super) const RENEW_HERE: &str =
@@ -36,6 +37,14 @@ mod tests {
         let wrong: Vec<&str> =
             open.filter(|rule| rule.steps(false).iter().any(foreign)).map(|rule| rule.name).collect();
         assert_eq!(wrong, [""; 0]);
+    }
+
+    #[test]
+    fn without_talos_every_static_pod_that_is_down_has_the_step_that_ends_its_back_off() {
+        for name in ["apiserver-down", "etcd-member-down", "controller-manager-down", "scheduler-down"] {
+            let steps = crate::diagnosis::rule(name).unwrap().steps(false);
+            assert!(steps.iter().any(|step| step.contains("`systemctl restart kubelet`")), "{name}");
+        }
     }
 
     #[test]

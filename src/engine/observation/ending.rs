@@ -55,7 +55,7 @@ impl Cause {
             Cause::Setting => "does not accept its settings",
             Cause::Port => "finds its port in use",
             Cause::Other => "stops with an error",
-            Cause::Killed => "was killed",
+            Cause::Killed => "was killed, perhaps after a failed liveness probe or for lack of memory",
             Cause::Unsaid => "ended without an error in its log",
         }
     }

@@ -2,9 +2,10 @@
 //!
 //! A worker that is well is only counted. Every age counts from the observation's `sent`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{OomKill, StoppedBy, VmState};
+use super::{NodeName, OomKill, StoppedBy, VmState};
 
 /// What defib knows of the workers.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -17,6 +18,8 @@ pub struct Workers {
     pub troubled: Vec<Worker>,
     /// The versions of the kubelets on the others.
     pub well_versions: Vec<String>,
+    /// Whether each configured control-plane node is Ready, as far as the same sources show it.
+    pub control_plane_ready: BTreeMap<NodeName, bool>,
 }
 
 impl Workers {

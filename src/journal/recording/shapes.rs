@@ -103,7 +103,7 @@ fields! {
     }
     EtcdMembers { cluster_id, members, asked_at }
     NodeLeases { moved, stopped, still_for, names }
-    Workers { all, lost, troubled, well_versions }
+    Workers { all, lost, troubled, well_versions, control_plane_ready or Default::default() }
     Worker { name, address, version, lost, changes, changed_ago, machine, vm }
     WorkerMachine { memory_total_bytes, memory_available_bytes, booted_ago, oom_kills, status_versions }
     WorkerVm { id, host, state, stopped_by, pressure_cpu_percent }

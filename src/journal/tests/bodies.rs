@@ -131,7 +131,7 @@ fn each() -> Vec<BoxedStrategy<Body>> {
             .boxed(),
         (any::<Words5>(), (change(), any::<bool>()))
             .prop_map(|((playbook, node, check, text, lifts), (change, elsewhere))| {
-                Body::Hold(Hold { playbook, node, check, change, text, lifts, elsewhere })
+                Body::Hold(Hold { playbook, node, check, change, text, lifts, elsewhere, lacks_permission: !elsewhere })
             })
             .boxed(),
         any::<Words4>()

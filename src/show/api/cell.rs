@@ -128,7 +128,7 @@ fn level(finding: &Open) -> Option<Level> {
 }
 
 /// The probe that is not configured, if that is the reason.
-fn not_asked(unknown: &Unknown) -> Option<&str> {
+pub(super) fn not_asked(unknown: &Unknown) -> Option<&str> {
     if let NotKnown::NotAsked { probe } = unknown.reason.bare() { Some(probe) } else { None }
 }
 

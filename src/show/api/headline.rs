@@ -14,7 +14,7 @@ use defib_engine::observation::ProbeKind;
 use defib_engine::status::{Finding, Status};
 use serde::{Deserialize, Serialize};
 
-use super::level::{self, Level};
+use super::level::Level;
 use super::{About, grouped};
 pub(crate) use affected::NOT_KNOWN;
 use affected::affected;
@@ -40,6 +40,12 @@ pub struct Headline {
     pub affected: Option<String>,
     /// Since when, Unix milliseconds; null: nothing is open.
     pub since_ms: Option<i64>,
+    /// The current outage, or one that ended within the last hour; null: there was none.
+    #[serde(default)]
+    pub outage: Option<OutagePeriod>,
+    /// A fault that is seen in a healthy cluster, and has not lasted long enough to count; null: there is none.
+    #[serde(default)]
+    pub confirming: Option<String>,
     /// The cause in a sentence with its figures, on every node that has it; null: nothing is wrong.
     #[serde(default)]
     pub cause: Option<String>,
@@ -65,7 +71,26 @@ pub struct Headline {
     pub runbook: Option<String>,
 }
 
+/// The start and the end of an outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutagePeriod {
+    /// Unix milliseconds.
+    pub began_ms: i64,
+    /// Unix milliseconds; null: it lasts.
+    pub ended_ms: Option<i64>,
+}
+
 impl Headline {
+    /// The state as people read it: the level whose sign and colour it has, its title, and its sentence. A cluster is
+    /// not called healthy while defib confirms a fault.
+    #[must_use]
+    pub fn summary(&self) -> (Level, &'static str, &str) {
+        match self.confirming.as_deref().filter(|_| self.state == Level::Well) {
+            Some(fault) => (Level::Unknown, "Confirming", fault),
+            None => (self.state, self.state.title(), &self.sentence),
+        }
+    }
+
     /// The owner and the runbook behind their labels, while something is wrong.
     pub fn whom_to_ask(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let both = [("Owner", &self.owner), ("Runbook", &self.runbook)].into_iter();
@@ -85,6 +110,8 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
             sentence: "Not judged yet: the first answers are on their way.".to_owned(),
             affected: None,
             since_ms: None,
+            outage: None,
+            confirming: None,
             cause: None,
             sure: None,
             changed: None,
@@ -101,12 +128,16 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
     let (cause, sure) = cause(status).unzip();
     let began = began(state, status);
     // The state counts from the end of the last outage. What changed since its trouble began is no suspect.
-    let ended = status.outage_ended.filter(|_| state != Level::Outage);
+    let ended = status.outage.and_then(|outage| outage.ended).filter(|_| state != Level::Outage);
     Headline {
         state,
         sentence: sentence(about, state, status),
         affected: affected(state, status),
         since_ms: began.map(|began| began.max(ended.map_or(began, |ended| ended.0))),
+        outage: status
+            .outage
+            .map(|outage| OutagePeriod { began_ms: outage.began.0, ended_ms: outage.ended.map(|at| at.0) }),
+        confirming: confirming(status).filter(|_| state == Level::Well),
         cause,
         sure: sure.map(|sure| sure.name().to_owned()),
         changed: crate::changed::line(status, root, began),
@@ -123,6 +154,13 @@ pub(super) fn title(alike: &[&FindingKey]) -> String {
     let nodes: Vec<&str> = alike.iter().filter_map(|key| key.subject.node()).map(String::as_str).collect();
     let rule = alike.first().and_then(|key| diagnosis::rule(key.rule));
     rule.map_or_else(String::new, |rule| rule.titled(&nodes))
+}
+
+/// The pending fault of the lowest part, on all nodes that have it.
+fn confirming(status: &Status) -> Option<String> {
+    let first = status.pending.iter().min_by_key(|key| diagnosis::rule(key.rule).map(|rule| rule.part))?;
+    let alike: Vec<&FindingKey> = status.pending.iter().filter(|key| key.rule == first.rule).collect();
+    Some(format!("defib is checking whether this lasts: {}.", title(&alike)))
 }
 
 /// The root of the worst incident; without an incident, the first risk.
@@ -158,7 +196,7 @@ fn is_about_workers(rule: &Rule) -> bool {
 
 /// What must be repaired besides the root, by finding. Outages are left out: the first sentence already names them.
 fn others<'a>(status: &'a Status, root: &FindingKey) -> Vec<Vec<&'a FindingKey>> {
-    let causes = status.causes().filter(|one| one.class != Class::Outage && !follows(status, &one.key, root));
+    let causes = status.causes().filter(|one| one.class != Class::Outage && !follows(status, &one.key, root.rule));
     // A kill frees memory, so that root is absent while what it killed is down.
     let part = |key: &FindingKey| diagnosis::rule(key.rule).map(|rule| rule.part);
     let killed =
@@ -174,11 +212,11 @@ fn others<'a>(status: &'a Status, root: &FindingKey) -> Vec<Vec<&'a FindingKey>>
 }
 
 /// Whether the finding is the same as the root, on any node, or the root explains it.
-fn follows(status: &Status, key: &FindingKey, root: &FindingKey) -> bool {
+fn follows(status: &Status, key: &FindingKey, root: &str) -> bool {
     let mut behind = vec![key];
     let mut next = 0;
     while let Some(key) = behind.get(next).copied() {
-        if key.rule == root.rule {
+        if key.rule == root {
             return true;
         }
         let causes = status.findings.iter().filter(|one| one.key == *key).flat_map(|one| &one.explained_by);
@@ -194,9 +232,9 @@ fn follows(status: &Status, key: &FindingKey, root: &FindingKey) -> bool {
 fn began(state: Level, status: &Status) -> Option<i64> {
     let found = |key: &FindingKey| status.findings.iter().find(|finding| finding.key == *key);
     let first = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.since.0).min();
-    let outage = |finding: &&Finding| state == Level::Outage && Level::of_rule(finding.key.rule) == Some(state);
-    if let Some(since) = first(&mut level::present(status).filter(outage)) {
-        return Some(since);
+    if state == Level::Outage {
+        // A status that was rebuilt from an older journal has only its findings.
+        return status.outage.map(|outage| outage.began).or(status.outage_evidence_since()).map(|began| began.0);
     }
     // What is new after an action is an incident of its own, but the cluster has been unhealthy for longer.
     let began = |incident: &Incident| {

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use defib_engine::diagnosis;
-use defib_engine::finding::{Class, Loss};
+use defib_engine::finding::{Class, Layer, Loss};
 use defib_engine::observation::NodeName;
-use defib_engine::status::{Finding, Status};
+use defib_engine::status::Status;
 use serde::{Deserialize, Serialize};
 
 /// The state of a cluster or a part of it. Of several findings, the greatest level is shown.
@@ -98,15 +98,16 @@ impl Level {
 
     /// The state of a whole cluster. Service decides: if every node has lost its API server, that is an outage; if some
     /// node still has it, the cluster is degraded. An outage that cannot be excluded goes before a degraded state. A
-    /// finding that comes and goes counts in full only while it is present.
+    /// finding that comes and goes counts in full only while it is present. What is not configured does not make the
+    /// state unknown, if defib monitors etcd or the API servers.
     #[must_use]
     pub fn of(status: &Status) -> Level {
-        let open = |class: Class| present(status).any(|finding| finding.class == class);
-        let unknown = status.unknown.iter().any(|one| one.class == Class::Outage);
+        let unknown = status.unknown.iter().any(|one| one.class == Class::Outage && !one.is_not_configured())
+            || !status.monitors(Layer::Etcd) && !status.monitors(Layer::Apiserver);
         if status.cut_off {
             // defib's own network is broken, so its failed probes show nothing about the cluster.
             Level::Unknown
-        } else if open(Class::Outage) || no_api(status) {
+        } else if status.outage_evidence_since().is_some() {
             Level::Outage
         } else if unknown {
             Level::Unknown
@@ -118,11 +119,6 @@ impl Level {
             Level::Well
         }
     }
-}
-
-/// The open findings, without those that come and go and are absent now.
-pub(super) fn present(status: &Status) -> impl Iterator<Item = &Finding> {
-    status.findings.iter().filter(|finding| !status.passing.contains(&finding.key))
 }
 
 /// No node has a working API server.
@@ -138,7 +134,7 @@ pub(super) fn apis_left(status: &Status) -> Option<usize> {
 
 /// The nodes whose API server is lost.
 pub(super) fn apis_lost(status: &Status) -> BTreeSet<&NodeName> {
-    let lost = present(status).filter(|finding| finding.class == Class::Degraded(Loss::Api));
+    let lost = status.present().filter(|finding| finding.class == Class::Degraded(Loss::Api));
     lost.filter_map(|finding| finding.key.subject.node()).collect()
 }
 
@@ -159,10 +155,10 @@ impl fmt::Display for Level {
 mod tests {
     use std::collections::BTreeMap;
 
-    use defib_engine::finding::{FindingKey, Layer, Subject};
+    use defib_engine::finding::{FindingKey, Subject};
     use defib_engine::observation::ProbeKind;
     use defib_engine::reason::UnknownReason;
-    use defib_engine::status::{Figures, Unknown};
+    use defib_engine::status::{Figures, Finding, Unknown};
 
     use super::*;
 

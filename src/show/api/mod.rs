@@ -181,7 +181,9 @@ impl From<&Lift> for LiftedBy {
             Lift::Clears(_) | Lift::Fresh(_) | Lift::RunEnds | Lift::Journal | Lift::Patient | Lift::Elsewhere => {
                 LiftedBy::Change
             }
-            Lift::Person | Lift::Approval | Lift::Ack | Lift::Configured(_) | Lift::Armed => LiftedBy::Person,
+            Lift::Person | Lift::Mode | Lift::Approval | Lift::Ack | Lift::Configured(_) | Lift::Armed => {
+                LiftedBy::Person
+            }
         }
     }
 }

@@ -45,7 +45,10 @@ pub struct Postmortem {
     pub logged: Vec<Statement>,
     /// What defib did, and whether it helped.
     pub done: Vec<Statement>,
-    /// What defib did not do, and why.
+    /// The playbooks that passed every safety check, and lacked only the mode or a permission; the earliest first.
+    /// After the first repair, the later ones might not have been needed.
+    pub would_have_run: Vec<Statement>,
+    /// The playbooks that a safety check or a pause blocked.
     pub not_done: Vec<Statement>,
     /// What people still need to do.
     pub to_do: Vec<Statement>,

@@ -176,7 +176,7 @@ impl Until {
             Lift::Configured(probe) => Until::Configured { probe: probe.name().to_owned() },
             Lift::RunEnds => Until::RunEnds,
             Lift::Journal => Until::Journal,
-            Lift::Person => Until::Person,
+            Lift::Person | Lift::Mode => Until::Person,
             Lift::Approval => Until::Approval,
             Lift::Ack => Until::Acknowledgement,
             Lift::Patient => Until::NodeChanges,

@@ -127,7 +127,8 @@ impl State {
 
     /// No loss is known, but one cannot be excluded.
     pub fn is_blind(&self) -> bool {
-        let unknown = self.headline.state == Level::Unknown || self.unknown.iter().any(Unknown::hurts);
+        let is_unanswered = |unknown: &Unknown| unknown.hurts() && super::cell::not_asked(unknown).is_none();
+        let unknown = self.headline.state == Level::Unknown || self.unknown.iter().any(is_unanswered);
         unknown && !self.findings.iter().any(Open::hurts)
     }
 

@@ -37,6 +37,8 @@ pub(crate) struct List {
     noun: &'static str,
     entries: Vec<Vec<String>>,
     missing: usize,
+    /// It loses entries only after everything else has been shortened.
+    is_cut_last: bool,
 }
 
 impl Page {
@@ -105,6 +107,11 @@ impl Page {
         self.parts.push(Part::List(list));
     }
 
+    /// A list that loses entries only after everything else has been shortened.
+    pub(crate) fn list_cut_last(&mut self, list: List) {
+        self.list(List { is_cut_last: true, ..list });
+    }
+
     /// Marks the place of the line that says which entries are missing. `shown_by` names the command that shows them.
     pub(crate) fn missing(&mut self, shown_by: &str) {
         self.parts.push(Part::Missing(shown_by.to_owned()));
@@ -127,20 +134,21 @@ impl Page {
 
     /// Takes something away; false: nothing is left that may go.
     fn shorten(&mut self) -> bool {
-        for part in self.parts.iter_mut().rev() {
-            if let Part::List(list) = part
-                && list.entries.pop().is_some()
-            {
-                list.missing += 1;
-                return true;
+        let loses_entry = |part: &mut Part, is_cut_last: bool| match part {
+            Part::List(list) if list.is_cut_last == is_cut_last => {
+                list.entries.pop().map(|_| list.missing += 1).is_some()
             }
-        }
+            _ => false,
+        };
         let shrinks = |part: &mut Part| if let Part::Shrinking(forms) = part { forms.pop().is_some() } else { false };
         let yields = |part: &mut Part| match part {
             Part::Yielding(forms) => forms.len() > 1 && forms.pop().is_some(),
             _ => false,
         };
-        self.parts.iter_mut().any(shrinks) || self.parts.iter_mut().any(yields)
+        self.parts.iter_mut().rev().any(|part| loses_entry(part, false))
+            || self.parts.iter_mut().any(shrinks)
+            || self.parts.iter_mut().any(yields)
+            || self.parts.iter_mut().any(|part| loses_entry(part, true))
     }
 
     /// `2 risks, 5 playbooks`; empty if everything is shown.
@@ -178,7 +186,7 @@ impl Part {
 impl List {
     /// A list without entries. Without a heading it continues the part above it.
     pub(crate) fn new(heading: &'static str, noun: &'static str) -> List {
-        List { heading, noun, entries: Vec::new(), missing: 0 }
+        List { heading, noun, entries: Vec::new(), missing: 0, is_cut_last: false }
     }
 
     /// Adds an entry. A long entry is wrapped.

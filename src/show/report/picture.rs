@@ -17,8 +17,7 @@ use defib_engine::time::Human;
 use super::blocked;
 use super::page::{List, Page};
 use crate::api::{
-    Check, Headline, Level, MODEL, Named, NotKnown, Open, Plan, Restoration, Source, State, TO_FIND_OUT, Unknown,
-    grouped,
+    Check, Level, MODEL, Named, NotKnown, Open, Plan, Restoration, Source, State, TO_FIND_OUT, Unknown, grouped,
 };
 use crate::report::line;
 pub(crate) use tree::Branch;
@@ -27,8 +26,8 @@ pub(crate) use tree::Branch;
 const CHECK_LINES: usize = 30;
 /// The column at which the text after a label begins.
 const TEXT_AT: usize = 10;
-/// The cause keeps so many lines on a full screen. `explain` has all of it.
-const WHY_LINES_MIN: usize = 2;
+/// A full screen keeps so many steps. `explain` has all of them.
+const STEPS_MIN: usize = 2;
 /// How many of the risks that one look cannot judge are named.
 const UNCHECKED_NAMED: usize = 6;
 
@@ -51,18 +50,23 @@ impl State {
         page.line(&self.sentence());
         self.headline.affected.iter().for_each(|who| page.hanging(&labelled("affects", who, defib), TEXT_AT));
         if let Some(why) = self.why() {
-            page.yielding(&labelled("why", &why, defib), TEXT_AT, WHY_LINES_MIN);
+            page.hanging(&labelled("why", &why, defib), TEXT_AT);
         }
         self.headline.also.iter().for_each(|also| page.hanging(&labelled("also", also, defib), TEXT_AT));
         let numbered = self.headline.next.len() > 1;
+        let mut further_steps = List::new("", "steps");
         for (number, step) in (1..).zip(&self.headline.next) {
             let label = format!(
                 "{:<5}{}",
                 if number == 1 { "you" } else { "" },
                 if numbered { format!("{number}.") } else { String::new() }
             );
-            page.hanging(&labelled(&label, step, defib), TEXT_AT);
+            match labelled(&label, step, defib) {
+                text if number <= STEPS_MIN => page.hanging(&text, TEXT_AT),
+                text => further_steps.hanging(&text, TEXT_AT),
+            }
         }
+        page.list_cut_last(further_steps);
     }
 
     /// The workers on one line, if one is lost or was a short time ago.
@@ -85,13 +89,13 @@ impl State {
 
     /// `✗ OUTAGE prod for 12s: Nothing can be written: etcd has no quorum.`
     pub(crate) fn sentence(&self) -> String {
-        let Headline { state, sentence, since_ms, .. } = &self.headline;
-        let when = match since_ms {
+        let (state, title, sentence) = self.headline.summary();
+        let when = match &self.headline.since_ms {
             Some(since) if self.source != Source::Look => format!(" for {}", self.lasts(*since)),
             None if self.source != Source::Look => format!(" at {}", wall::time(self.as_of_ms)),
             _ => String::new(),
         };
-        format!("{} {} {}{when}: {sentence}", state.sign(), state.title().to_uppercase(), self.cluster)
+        format!("{} {} {}{when}: {sentence}", state.sign(), title.to_uppercase(), self.cluster)
     }
 
     /// The time since `since_ms`.

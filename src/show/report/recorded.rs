@@ -99,7 +99,7 @@ impl StateRows {
 fn same(one: &Status, other: &Status) -> bool {
     fn whole(of: &Status) -> impl PartialEq {
         let worst = (of.worst().map(|one| (&one.id, one.times)), of.root(), of.shared.is_some());
-        (worst, &of.passing, of.cut_off, of.outages_over, of.outage_ended, &of.vip_holder, &of.route.ready)
+        (worst, &of.passing, &of.unverified, of.cut_off, of.outages_over, of.outage, &of.vip_holder, &of.route.ready)
     }
     fn findings(of: &Status) -> impl Iterator<Item = impl PartialEq> {
         of.findings.iter().map(|one| (&one.key, one.class, one.since, &one.explained_by, one.last_seen.is_some()))

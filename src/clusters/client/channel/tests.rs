@@ -286,3 +286,15 @@ async fn a_connection_that_we_let_go_of_is_no_news() {
     let rung = tokio::time::timeout(Duration::from_secs(5), rung.recv()).await;
     assert!(rung.unwrap().is_none(), "the function is dropped with the connection, uncalled");
 }
+
+#[tokio::test]
+async fn a_held_channel_does_not_hide_that_the_certificate_has_expired() {
+    let bench = Bench::new();
+    let not_after = std::time::SystemTime::now() + Duration::from_secs(4);
+    let acceptor = crate::client::testing::serving(&bench.authority.issue_named(&["127.0.0.1"], Some(not_after)));
+    let server = Server::tls(acceptor, async |stream| drop(tokio::spawn(forever(stream)))).await;
+    let config = Files::new(&bench.authority.credential(bench.folder.path())).client_config().unwrap();
+    let held = Held::new(server.address);
+    let ask = async || held.ask(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |_| ready(Ok(()))).await.err();
+    crate::client::connection_age::tests::await_expiry(ask).await;
+}

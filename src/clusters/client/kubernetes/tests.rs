@@ -619,3 +619,15 @@ async fn a_kept_connection_that_turns_out_to_be_closed_is_no_news_and_silence_on
     assert_eq!(answer, Err(Failure::Timeout(Stage::Response).into()));
     assert!(kept.is_none());
 }
+
+#[tokio::test]
+async fn a_held_connection_does_not_hide_that_the_certificate_has_expired() {
+    let (world, mut params) = (World::new(), local());
+    params.not_after = (std::time::SystemTime::now() + Duration::from_secs(4)).into();
+    let (address, _) = serve(world.acceptor(params, None), async |stream| answer_all(stream, OK).await).await;
+    let client = world.client(address);
+    crate::client::connection_age::tests::await_expiry(async || {
+        client.get("/readyz", Instant::now() + LONG).await.err()
+    })
+    .await;
+}

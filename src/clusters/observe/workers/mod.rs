@@ -72,6 +72,7 @@ struct Known {
     allowance: Allowance,
     /// The nodes are not listed before this time, and whether that is because defib was refused.
     listed: Option<(Instant, bool)>,
+    is_list_too_large: bool,
     /// For each control plane and kind: whether its newest answer was bad, and when one last was.
     bad: BTreeMap<(usize, ProbeKind), (bool, Instant)>,
     /// How an API server last failed. It is the answer until a source has told of the workers.
@@ -156,6 +157,9 @@ impl Workers {
         tokio::join!(self.visit(plane, now, began + deadline), self.look_beneath(now, began + deadline));
         let known = self.known();
         let facts = known.roll.facts(now);
+        if facts.all.is_none() && known.is_list_too_large {
+            return Seen::Unhealthy(Failure::TooLarge);
+        }
         let never_told = facts.all.is_none() && known.listed.is_none();
         known.failed.clone().filter(|_| never_told).map_or(Seen::Healthy(Facts::Workers(facts)), Seen::Unhealthy)
     }
@@ -171,12 +175,16 @@ impl Workers {
         match answer {
             Ok(list) => {
                 known.roll.hear_list(Some(list), now);
-                known.listed = Some((now + LIST_EVERY, false));
+                (known.listed, known.is_list_too_large) = (Some((now + LIST_EVERY, false)), false);
             }
             // An API server that starts refuses everybody for a second, so one refusal takes no role away.
             Err(Trouble::Unknown(Why::Unauthorized(_))) if known.listed.take().is_none_or(|(_, refused)| refused) => {
                 known.roll.hear_list(None, now);
                 known.listed = Some((now + REFUSED_FOR, true));
+            }
+            Err(Trouble::Failed(Failure::TooLarge)) => {
+                known.roll.hear_list(None, now);
+                (known.listed, known.is_list_too_large) = (Some((now + REFUSED_FOR, true)), true);
             }
             Err(Trouble::Failed(failure)) => (known.failed, known.turn) = (Some(failure), known.turn + 1),
             Err(Trouble::Unknown(_)) => known.turn += 1,

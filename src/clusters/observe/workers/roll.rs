@@ -53,6 +53,11 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Its lease has stopped, or Kubernetes reports it as NotReady.
+    fn is_not_ready(&self) -> bool {
+        self.stopped && self.still_for.is_some() || self.ready == Some(false)
+    }
+
     pub(super) fn is_lost(&self) -> bool {
         self.state.is_some_and(|(lost, _)| lost)
     }
@@ -129,7 +134,7 @@ impl Roll {
     pub(super) fn call(&mut self, now: Instant) {
         self.nodes.retain(|_, entry| entry.still_for.is_some() || entry.ready.is_some());
         for entry in self.nodes.values_mut() {
-            let away = entry.stopped && entry.still_for.is_some() || entry.ready == Some(false);
+            let away = entry.is_not_ready();
             let cordoned = entry.node.as_ref().is_some_and(|(_, node)| node.cordoned);
             match entry.state {
                 None if away => {}
@@ -148,7 +153,16 @@ impl Roll {
     /// Whether the leases show that every node reports.
     pub(super) fn is_calm(&self, now: Instant) -> bool {
         let calm = |entry: &Entry| entry.still_for.is_none_or(|ago| ago < LATE_AFTER) && !entry.is_unsteady(now);
-        self.has_leases && self.workers().all(|(_, entry)| calm(entry))
+        let is_ready = |(_, entry): (_, &Entry)| !entry.is_not_ready();
+        self.has_leases && self.workers().all(|(_, entry)| calm(entry)) && self.control_planes().all(is_ready)
+    }
+
+    /// The configured nodes that a source names, by their configured names.
+    fn control_planes(&self) -> impl Iterator<Item = (&String, &Entry)> {
+        self.own.iter().filter_map(|(name, address)| {
+            let by_address = || self.nodes.values().find(|entry| entry.address() == Some(*address));
+            Some((name, self.nodes.get(name).or_else(by_address)?))
+        })
     }
 
     fn workers(&self) -> impl Iterator<Item = (&String, &Entry)> {
@@ -194,6 +208,10 @@ impl Roll {
             lost: self.workers().filter(|(_, entry)| entry.is_lost()).count() as u64,
             troubled: self.troubled().into_iter().map(|(name, entry)| entry.told(name, now)).collect(),
             well_versions: versions.into_iter().take(VERSIONS_MAX).cloned().collect(),
+            control_plane_ready: self
+                .control_planes()
+                .map(|(name, entry)| (name.clone(), !entry.is_not_ready()))
+                .collect(),
         }
     }
 }
@@ -267,6 +285,15 @@ mod tests {
             let told = played(until_s, |_, _| None, ready);
             assert_eq!((told.all, rows(&told)), (Some(4), vec![("w4", true, 0)]));
         }
+    }
+
+    #[test]
+    fn either_source_shows_a_control_plane_node_that_is_not_ready_even_if_it_is_cordoned() {
+        let is_ready = |workers: Workers| workers.control_plane_ready.get("cp1").copied();
+        assert_eq!(is_ready(played(200, |name, at_s| Some(name != "cp1" || at_s < 100), |_, _| None)), Some(false));
+        assert_eq!(is_ready(played(0, |_, _| None, |name, _| Some((name != "cp1", true)))), Some(false));
+        assert_eq!(is_ready(played(200, |_, _| Some(true), |_, _| Some((true, false)))), Some(true));
+        assert_eq!(is_ready(played(200, |_, _| None, |_, _| None)), None);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::without_talos::KUBELET_LOG;
+use crate::diagnosis::without_talos::{END_BACK_OFF, KUBELET_LOG};
 use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
@@ -22,9 +22,9 @@ pub(crate) static RULE: Rule = Rule {
     title: "no controller manager runs",
     next: &["See why. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`."],
     without_talos: &[
-        "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`.",
-        "See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.",
+        "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.",
         KUBELET_LOG,
+        END_BACK_OFF,
     ],
     part: Part::Controllers,
     ill: Ill::Dead,

@@ -1,7 +1,7 @@
 //! An API server whose process is proven absent.
 
 use crate::diagnosis::machine::host_starved::lack;
-use crate::diagnosis::without_talos::{API_LOG, KUBELET_LOG};
+use crate::diagnosis::without_talos::{API_LOG, END_BACK_OFF};
 use crate::diagnosis::{Ill, Part, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::lapses::Lapse;
@@ -18,8 +18,8 @@ pub(crate) static RULE: Rule = Rule {
     ],
     without_talos: &[
         API_LOG,
-        KUBELET_LOG,
-        "If it ends again and again, see whether a disk is nearly full: `df -h`. On k3s, read `journalctl -u k3s -n 100 --no-pager`.",
+        "If the log names no cause, check the services and the disk: `systemctl is-active kubelet containerd`, `df -h`. Then read `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.",
+        END_BACK_OFF,
     ],
     part: Part::Api,
     ill: Ill::Dead,

@@ -4,7 +4,7 @@
 //! which takes 15 minutes.
 
 use super::controller_manager_down::{TIMING, nobody_runs};
-use crate::diagnosis::without_talos::KUBELET_LOG;
+use crate::diagnosis::without_talos::{END_BACK_OFF, KUBELET_LOG};
 use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
 use crate::finding::{Class, Scope, Subject};
 use crate::observation::{ProbeKind, SCHEDULER};
@@ -15,9 +15,9 @@ pub(crate) static RULE: Rule = Rule {
     title: "no scheduler runs",
     next: &["See why. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`."],
     without_talos: &[
-        "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-scheduler$'`.",
-        "See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.",
+        "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-scheduler$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.",
         KUBELET_LOG,
+        END_BACK_OFF,
     ],
     part: Part::Scheduler,
     ill: Ill::Dead,

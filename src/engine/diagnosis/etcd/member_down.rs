@@ -2,7 +2,7 @@
 //! firewall may refuse instead. Without Talos a second sign decides: its API server or its peers miss it, too.
 
 use super::word::{closed, gone};
-use crate::diagnosis::without_talos::{ETCD_LOG, KUBELET_LOG};
+use crate::diagnosis::without_talos::{END_BACK_OFF, ETCD_LOG, KUBELET_LOG};
 use crate::diagnosis::{Ill, Part, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it does not start again within a minute, see why: `talosctl -n {address} logs etcd`.",
         "If the log names no cause, and the other members work, reboot the node: `talosctl -n {address} reboot`.",
     ],
-    without_talos: &[ETCD_LOG, KUBELET_LOG],
+    without_talos: &[ETCD_LOG, KUBELET_LOG, END_BACK_OFF],
     part: Part::Member,
     ill: Ill::Dead,
     class: Class::Degraded(Loss::Spare),

@@ -8,7 +8,8 @@
 
 use crate::lapses::Lapse;
 use crate::observation::{
-    EtcdMetrics, EtcdStatus, Facts, Failure, NodeName, ProbeKind, Stage, TalosServices, Target, VirtualMachine,
+    EtcdMembers, EtcdMetrics, EtcdStatus, Facts, Failure, NodeName, ProbeKind, Stage, TalosServices, Target,
+    VirtualMachine,
 };
 use crate::reason::{UnknownReason, reason};
 use crate::view::{Look, View};
@@ -112,7 +113,7 @@ pub(crate) fn gone(view: &View<'_>, node: &NodeName) -> Option<String> {
     if !refuses(view, node, ProbeKind::EtcdStatus) || view.get::<TalosServices>(node).is_ok() {
         return None;
     }
-    let closed = || "it has served defib, and now its port and its API server's are closed".to_owned();
+    let closed = || "its port and its API server's are closed".to_owned();
     missed(view, node).or_else(|| both_closed(view, node).then(closed))
 }
 
@@ -129,13 +130,19 @@ fn missed(view: &View<'_>, node: &NodeName) -> Option<String> {
     view.leader_without(node).map(|peer| format!("its port is closed, and etcd on {peer} receives nothing from it"))
 }
 
-/// The weakest sign: it has served, and now its API server's port is closed, too. A firewall for both ports looks the
-/// same. So the sign does not count while the VIP works although no member serves defib.
+/// The weakest sign: its API server's port is closed, too, and it has served, or its peers serve and list a voter for
+/// every node. A firewall for both ports looks the same. So the sign does not count while the VIP works although no
+/// member serves defib.
 fn both_closed(view: &View<'_>, node: &NodeName) -> bool {
     let vip = view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip);
     let works_unseen = matches!(vip.facts(), Some(Facts::Vip(vip)) if vip.ready)
         && !view.nodes().iter().any(|peer| view.etcd_serving(peer));
-    refuses(view, node, ProbeKind::Apiserver) && view.world.hearing.of(node).has_served && !works_unseen
+    let lists_every_node = |peer: &NodeName| {
+        let members = view.get::<EtcdMembers>(peer).ok().filter(|_| view.etcd_serving(peer));
+        members.is_some_and(|list| list.members.iter().filter(|member| !member.learner).count() >= view.nodes().len())
+    };
+    let is_member = || view.world.hearing.of(node).has_served || view.nodes().iter().any(lists_every_node);
+    refuses(view, node, ProbeKind::Apiserver) && is_member() && !works_unseen
 }
 
 /// Only defib misses the member. It may still serve others, behind a broken network or a firewall.

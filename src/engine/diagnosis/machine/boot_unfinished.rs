@@ -38,9 +38,11 @@ fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
         (Ok(_), _) => return Verdict::Clear,
     };
     let runs = |id| services.service(id).is_some_and(|service| service.is_running());
-    let just_booted = view.seen_once && view.up_for(node) < Some(RULE.timing.open_after);
-    if just_booted || !["etcd", "kubelet"].into_iter().all(runs) {
-        return Verdict::Clear;
+    match view.up_for(node) {
+        _ if !["etcd", "kubelet"].into_iter().all(runs) => Verdict::Clear,
+        // A single check has only the uptime to tell for how long the machine has been booting.
+        None if view.seen_once => Verdict::Unknown(view.why(node, ProbeKind::TalosMachine)),
+        Some(uptime) if view.seen_once && uptime < RULE.timing.open_after => Verdict::Clear,
+        _ => Verdict::raised("its stage is booting, although etcd and the kubelet run".to_owned()),
     }
-    Verdict::raised("its stage is booting, although etcd and the kubelet run".to_owned())
 }

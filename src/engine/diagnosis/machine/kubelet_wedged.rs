@@ -47,8 +47,8 @@ fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
     }
     let services = view.get::<TalosServices>(node).ok();
     let kubelet = services.and_then(|services| services.service("kubelet"));
-    // A kubelet that does not run has a finding of its own, and Talos reports one that is unhealthy. If the runtime
-    // starts nothing, no kubelet can start the API server, not even after a restart.
+    // A kubelet that does not run, or is unhealthy, has a finding of its own. If the runtime starts nothing, no kubelet
+    // can start the API server, not even after a restart.
     let well = |kubelet: &Service| kubelet.is_running() && kubelet.healthy != Some(false);
     // Talos gives the kubelet no static pod before the node's etcd has been healthy.
     let not_yet = |etcd: &Service| !etcd.is_running() || !well(etcd) && !etcd.was_healthy;

@@ -29,11 +29,13 @@ pub(crate) static RULE: Rule = Rule {
     tags: &[],
     scope: Scope::Node,
     reads: &[ProbeKind::TalosServices],
-    // The time of four health checks of Talos, and of two.
-    timing: Timing::ms(16_000, 6_000),
+    timing: TIMING,
     thresholds: &[],
     assess,
 };
+
+/// The time of four health checks of Talos, and of two.
+pub(super) const TIMING: Timing = Timing::ms(16_000, 6_000);
 
 const RUNTIMES: [&str; 2] = ["cri", "containerd"];
 

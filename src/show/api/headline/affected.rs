@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use defib_base::wall;
 use defib_engine::diagnosis::{self, Impact, Part, Rule, Tag};
 use defib_engine::finding::{Class, Layer, Loss};
-use defib_engine::status::Status;
+use defib_engine::status::{OutagePeriod, Status};
+use defib_engine::time::Human;
 
 use crate::api::level::{self, Level};
 
@@ -25,13 +27,19 @@ pub(super) fn affected(state: Level, status: &Status) -> Option<String> {
         Level::Unknown => return Some(NOT_KNOWN.to_owned()),
         Level::Risk | Level::Degraded | Level::Outage => {}
     }
-    let open: Vec<&Rule> = level::present(status).filter_map(|one| diagnosis::rule(one.key.rule)).collect();
+    let open: Vec<&Rule> = status.present().filter_map(|one| diagnosis::rule(one.key.rule)).collect();
     Some(match (pods(status, &open), control_plane(status, &open)) {
-        (None, None) => "Nobody so far: applications run, and kubectl works.".to_owned(),
+        (None, None) => format!("Nobody now: applications run, and kubectl works.{}", last_outage(status)),
         (None, Some(fails)) => format!("Running pods go on, but {fails}."),
         (Some(pods), None) => format!("{pods}; other pods go on, and kubectl works."),
         (Some(pods), Some(fails)) => format!("{pods}; {fails}."),
     })
+}
+
+/// A further sentence about an outage that has ended; empty if there was none.
+fn last_outage(status: &Status) -> String {
+    let Some(OutagePeriod { began, ended: Some(ended) }) = status.outage else { return String::new() };
+    format!(" The outage lasted {}, until {}.", Human(ended.since(began)), wall::time(ended.0))
 }
 
 fn stops(open: &[&Rule], wanted: Impact) -> bool {
@@ -48,7 +56,7 @@ fn pods(status: &Status, open: &[&Rule]) -> Option<String> {
     workers.map(|(_, pods)| (*pods).to_owned()).or_else(|| {
         // Small clusters run applications on their control-plane nodes. In an outage, the outage matters more.
         let is_machine = |layer| matches!(layer, Layer::Host | Layer::Machine);
-        let lost = level::present(status).filter(|one| one.class.hurts() && is_machine(one.layer));
+        let lost = status.present().filter(|one| one.class.hurts() && is_machine(one.layer));
         let nodes: BTreeSet<&str> = lost.filter_map(|one| one.key.subject.node()).map(String::as_str).collect();
         let matters = !nodes.is_empty() && control_plane(status, open).is_none();
         matters.then(|| format!("Only pods on {}, if any", Vec::from_iter(nodes).join(", ")))

@@ -6,7 +6,7 @@ use defib_engine::diagnosis::{self, Ill, Impact, Part, Rule, Tag, map};
 use defib_engine::finding::{Class, FindingKey};
 use defib_engine::observation::Needs;
 use defib_engine::reason::UnknownReason;
-use defib_engine::status::{Status, Unknown};
+use defib_engine::status::{Finding, Status, Unknown};
 use defib_engine::time::Human;
 
 use super::{is_about_workers, ranked_risks, title};
@@ -55,7 +55,7 @@ pub(super) fn cause(status: &Status) -> Option<(String, Sure)> {
         let how = doubt.unwrap_or_else(|| where_to_look(rule).to_owned());
         return Some((format!("not known yet why {seen}{TO_FIND_OUT}{how}"), Sure::Unsure));
     }
-    let is_seen = level::present(status).any(|one| one.key == *root && one.last_seen.is_none());
+    let is_seen = status.present().any(|one| one.key == *root && is_verified(status, one));
     Some(match doubt {
         Some(how) => (format!("{seen}{TO_FIND_OUT}{how}"), Sure::Unsure),
         None if is_seen && rule.ill == Ill::Wrong => (seen, Sure::Certain),
@@ -83,9 +83,14 @@ fn of_risk(status: &Status) -> Option<(String, Sure)> {
     };
     Some(match what_decides(rule) {
         Some(how) => (format!("not known yet: {seen}{TO_FIND_OUT}{how}"), Sure::Unsure),
-        None if is_named && first.last_seen.is_none() => (seen, Sure::Certain),
+        None if is_named && is_verified(status, first) => (seen, Sure::Certain),
         None => (seen, Sure::Likely),
     })
+}
+
+/// defib sees the finding now, by its own probes.
+fn is_verified(status: &Status, finding: &Finding) -> bool {
+    finding.last_seen.is_none() && !status.unverified.contains(&finding.key)
 }
 
 /// What shows the cause of a risk that is only a symptom; none: its evidence is its reason.

@@ -2,6 +2,7 @@
 
 use defib_base::wall;
 use defib_engine::action::ActionClass;
+use defib_engine::finding::Class;
 use defib_engine::hold::{AUTHORITY, WHEN};
 use defib_engine::settings::Mode;
 use defib_engine::status::{RunStatus, Status};
@@ -28,7 +29,7 @@ pub(super) fn doing(about: About<'_>, status: &Status) -> String {
             .to_owned();
     }
     if status.decisions.is_empty() {
-        return if status.findings.is_empty() {
+        return if status.findings.iter().all(|finding| finding.class == Class::Advice) {
             "watching.".to_owned()
         } else {
             "nothing: no playbook can repair this.".to_owned()

@@ -3,11 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use defib_engine::diagnosis::{self, Impact, Rule};
-use defib_engine::finding::Class;
-use defib_engine::status::{Finding, Status};
+use defib_engine::diagnosis::{self, Impact, NODE_NOT_READY, Rule};
+use defib_engine::finding::{Class, Layer, Loss};
+use defib_engine::observation::{Failure, ProbeKind};
+use defib_engine::reason::UnknownReason;
+use defib_engine::status::{Finding, Status, Unknown};
 
-use super::{ranked_risks, title};
+use super::{follows, ranked_risks, title};
 use crate::api::level::{self, Level};
 use crate::api::{About, grouped};
 
@@ -21,7 +23,7 @@ pub(super) fn sentence(about: About<'_>, state: Level, status: &Status) -> Strin
     };
     match state {
         Level::Well if status.outages_over > 1 => format!("People can use the cluster.{unstable}"),
-        Level::Well => "Everything that is watched answers as it should.".to_owned(),
+        Level::Well => format!("Everything that is watched answers as it should.{}", not_monitored(status)),
         Level::Unknown if status.cut_off => {
             "defib itself is cut off: nothing that it watches answers, nor does anything else.".to_owned()
         }
@@ -44,15 +46,28 @@ pub(super) fn sentence(about: About<'_>, state: Level, status: &Status) -> Strin
     }
 }
 
+/// What a healthy state does not cover.
+fn not_monitored(status: &Status) -> String {
+    let is_too_large = |unknown: &Unknown| {
+        matches!(&unknown.why, UnknownReason::Failed { probe: ProbeKind::Workers, failure: Failure::TooLarge })
+    };
+    let hides_readiness = |unknown: &Unknown| unknown.key.rule == NODE_NOT_READY && unknown.is_not_configured();
+    let gaps = [
+        (!status.monitors(Layer::Etcd), " etcd is not monitored directly."),
+        (!status.monitors(Layer::Apiserver), " The API servers are not monitored directly."),
+        (status.unknown.iter().any(hides_readiness), " Without a role to list the nodes, defib cannot see NotReady."),
+        (status.unknown.iter().any(is_too_large), " The nodes are not monitored: their list is too large."),
+    ];
+    gaps.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+}
+
 /// What one more failure would mean, as far as that is known.
 fn next_loss(status: &Status) -> String {
     let thin = status.findings.iter().any(|finding| finding.key.rule == "etcd-quorum-thin");
     let of = status.figures.len();
     match level::apis_left(status) {
         _ if thin => " The cluster fails if etcd loses one more member.".to_owned(),
-        _ if !level::present(status).any(|finding| finding.class.hurts()) || level::apis_unknown(status) => {
-            String::new()
-        }
+        _ if !status.present().any(|finding| finding.class.hurts()) || level::apis_unknown(status) => String::new(),
         Some(1) if of > 1 => match status.route.ready.as_slice() {
             [only] => format!(" Only the API server of {only} works: do not restart {only}."),
             _ => " Only one API server works. If it fails, nobody can use the API.".to_owned(),
@@ -67,17 +82,23 @@ fn next_loss(status: &Status) -> String {
     }
 }
 
-/// What people notice first of all that they cannot do, and the first reason that is given.
+/// What people notice first of all that they cannot do, and why. The reason is never an effect of that.
 fn outage(about: About<'_>, status: &Status) -> String {
-    let is_open = |rule: &&&Rule| level::present(status).any(|finding| finding.key.rule == rule.name);
+    let is_open = |rule: &&&Rule| status.present().any(|finding| finding.key.rule == rule.name);
     // Of two reasons for one impact, the one that is further from the ground is nearer to what people see.
     let mut open: Vec<&Rule> = diagnosis::ALL.iter().rev().filter(is_open).copied().collect();
     open.sort_by_key(|rule| Reverse(rule.part));
     // That every node has lost its API server has no finding of its own.
-    let no_api = level::no_api(status).then_some((Impact::NoApiServer, ""));
-    let mut stops: Vec<_> = open.into_iter().filter_map(Rule::stops).chain(no_api).collect();
-    stops.sort_by_key(|(impact, _)| *impact);
-    let Some((impact, _)) = stops.first() else { return sentences(status, Level::Outage).join("; ") + "." };
+    let no_api = level::no_api(status).then_some(((Impact::NoApiServer, ""), ""));
+    let mut stops: Vec<_> =
+        open.into_iter().filter_map(|rule| Some((rule.stops()?, rule.name))).chain(no_api).collect();
+    stops.sort_by_key(|((impact, _), _)| *impact);
+    let Some(&((impact, _), noticed)) = stops.first() else { return sentences(status, Level::Outage).join("; ") + "." };
+    let is_noticed = |finding: &&Finding| match noticed {
+        "" => finding.class == Class::Degraded(Loss::Api),
+        rule => finding.key.rule == rule,
+    };
+    let is_cause = |rule| status.present().filter(is_noticed).any(|finding| follows(status, &finding.key, rule));
     let vip = about.watched.endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
     let impact = match impact {
         Impact::NoAccess => "Nobody can use the API",
@@ -89,15 +110,15 @@ fn outage(about: About<'_>, status: &Status) -> String {
         Impact::NoControllers => "Nothing is replaced or scaled",
         Impact::NoScheduling => "No new pod finds a node",
     };
-    match stops.iter().find(|(_, why)| !why.is_empty()) {
-        Some((_, why)) => format!("{impact}: {why}."),
+    match stops.iter().find(|((_, why), rule)| !why.is_empty() && is_cause(rule)) {
+        Some(((_, why), _)) => format!("{impact}: {why}."),
         None => format!("{impact}."),
     }
 }
 
 /// The nodes that have lost something, and what the cluster as a whole has lost.
 fn ill(status: &Status) -> String {
-    let lost = level::present(status).filter(|finding| Level::of_rule(finding.key.rule) == Some(Level::Degraded));
+    let lost = status.present().filter(|finding| Level::of_rule(finding.key.rule) == Some(Level::Degraded));
     let words = lost.map(|finding| match finding.key.subject.node() {
         Some(node) => node.clone(),
         None => title(&[&finding.key]),
@@ -108,7 +129,7 @@ fn ill(status: &Status) -> String {
 /// The nodes whose API servers fail again and again, and work at the moment.
 fn come_and_go(status: &Status) -> String {
     let passing = status.passing.iter().filter(|key| Level::of_rule(key.rule) == Some(Level::Degraded));
-    let ill: Vec<_> = level::present(status).filter(|one| one.class.hurts()).map(|one| &one.key.subject).collect();
+    let ill: Vec<_> = status.present().filter(|one| one.class.hurts()).map(|one| &one.key.subject).collect();
     let passing = passing.filter(|key| !ill.contains(&&key.subject));
     let nodes: BTreeSet<&str> = passing.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     if nodes.is_empty() { String::new() } else { format!(" Unstable: {}.", Vec::from_iter(nodes).join(", ")) }
@@ -130,7 +151,7 @@ fn risks(status: &Status) -> String {
 
 /// The present findings of a level, each as one sentence with all its nodes.
 fn sentences(status: &Status, level: Level) -> Vec<String> {
-    let of_level = level::present(status).filter(|finding| Level::of_rule(finding.key.rule) == Some(level));
+    let of_level = status.present().filter(|finding| Level::of_rule(finding.key.rule) == Some(level));
     let alike = grouped(of_level.map(|finding| (finding.key.rule, &finding.key)));
     alike.iter().map(|(_, alike)| title(alike)).collect()
 }

@@ -137,8 +137,8 @@ fn who_is_affected_follows_what_stops() {
         (&["nodes-lost"], "Pods on the lost nodes get no traffic; other pods go on, and kubectl works."),
         (&["scheduler-down", "nodes-lost"], "Pods on the lost nodes get no traffic; new pods stay Pending"),
         (&["machine-unreachable cp2"], "Only pods on cp2, if any; other pods go on"),
-        (&["apiserver-down cp1"], "Nobody so far"),
-        (&["etcd-near-quota cp1"], "Nobody so far"),
+        (&["apiserver-down cp1"], "Nobody now"),
+        (&["etcd-near-quota cp1"], "Nobody now"),
         (&["apiserver-slow cp1"], "may be slow"),
         (&["vip-hidden"], "cannot reach the VIP from defib's host"),
     ] {
@@ -269,7 +269,8 @@ fn who_does_not_know_whether_the_cluster_fails_looks_before_changing_it() {
 fn the_repair_that_ended_an_outage_is_no_suspect_for_what_is_left_of_it() {
     let (at, text) = (UnixMs(55_000), "defib ran it".to_owned());
     let changes = [Changed { sort: Sort::Action, node: None, earliest: at, latest: at, text }].into();
-    let left = told(&Status { changes, outage_ended: Some(UnixMs(60_000)), ..cluster(&["machine-unreachable cp3"]) });
+    let outage = Some(defib_engine::status::OutagePeriod { began: UnixMs(0), ended: Some(UnixMs(60_000)) });
+    let left = told(&Status { changes, outage, ..cluster(&["machine-unreachable cp3"]) });
     assert_eq!((left.since_ms, left.changed), (Some(60_000), None));
 }
 

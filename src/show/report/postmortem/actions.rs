@@ -10,6 +10,7 @@ use defib_journal::body::Hold;
 
 use super::statement;
 use super::words::lasted;
+use super::would_have_run::lacks_permission;
 use crate::api::{Statement, grouped};
 use crate::past::{Cluster, Run, Stamp};
 
@@ -208,8 +209,8 @@ fn elsewhere(hold: &Hold) -> bool {
     hold.elsewhere || ELSEWHERE.contains(&hold.lifts.as_str())
 }
 
-/// Every hold with its duration within this time. Not included: playbooks that no finding called for, and playbooks
-/// that had nothing to do on their node.
+/// Every hold with its duration within this time. Not included: a missing permission, playbooks that no finding called
+/// for, and playbooks that had nothing to do on their node.
 fn held<'a>(cluster: &'a Cluster, (from_ms, until_ms): (i64, i64), harmless: &BTreeSet<String>) -> Vec<Held<'a>> {
     // A repair under way counts against its own limit. If it worked, that blocked nothing.
     let own = |row: &Stamp, hold: &Hold| {
@@ -225,7 +226,11 @@ fn held<'a>(cluster: &'a Cluster, (from_ms, until_ms): (i64, i64), harmless: &BT
     let held = all.filter_map(|((row, hold), end_ms)| {
         let lasted_ms = end_ms.min(until_ms) - row.at_ms.max(from_ms);
         let counts = hold.check != WHEN && !elsewhere(hold) && !harmless.contains(&hold.playbook);
-        (counts && lasted_ms > 0 && !own(row, hold)).then_some(Held { lasted_ms, seq: row.seq, hold })
+        (counts && !lacks_permission(hold) && lasted_ms > 0 && !own(row, hold)).then_some(Held {
+            lasted_ms,
+            seq: row.seq,
+            hold,
+        })
     });
     held.collect()
 }

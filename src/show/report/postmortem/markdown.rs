@@ -27,7 +27,8 @@ pub fn markdown(report: &Postmortem, defib: &str) -> Vec<String> {
         ("Timeline (UTC)", &report.timeline),
         ("What the machines logged", &report.logged),
         ("What defib did", &report.done),
-        ("What defib did not do, and why", &report.not_done),
+        ("What defib would have run, if allowed in mode act", &report.would_have_run),
+        ("What a safety check or a pause blocked", &report.not_done),
         ("What this report does not know", &report.gaps),
         ("What is left to do", &report.to_do),
     ];

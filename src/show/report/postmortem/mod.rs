@@ -11,6 +11,7 @@ mod markdown;
 mod stretches;
 mod to_do;
 mod words;
+mod would_have_run;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -91,8 +92,13 @@ struct Story<'a> {
 #[must_use]
 pub fn made(source: Source<'_>) -> Option<Postmortem> {
     let past = Past::of(source.rows);
-    let story = Story::of(source, past.cluster(&source.about.watched.name))?;
+    let mut story = Story::of(source, past.cluster(&source.about.watched.name))?;
     let stretches = stretches::all(source);
+    // An outage begins with its first evidence, before any finding opens.
+    let first = stretches.iter().rfind(|stretch| stretch.from_ms <= story.began_ms);
+    if let Some(outage) = first.filter(|stretch| stretch.level == Some(Level::Outage)) {
+        story.began_ms = outage.from_ms;
+    }
     let stretches = stretches::within(&stretches, story.began_ms, story.until_ms());
     let outages = stretches::outages(&stretches);
     let runs = actions::runs(story.end, story.began_ms, source.harmless);
@@ -118,6 +124,7 @@ pub fn made(source: Source<'_>) -> Option<Postmortem> {
         timeline: story.timeline(&stretches, &outages),
         logged: Vec::new(),
         done: actions::done(&runs, source.incident, story.rows),
+        would_have_run: would_have_run::statements(story.end, (story.began_ms, story.until_ms()), source.harmless),
         not_done: actions::blocked(story.end, (story.began_ms, story.until_ms()), source.harmless),
         to_do,
         gaps: story.gaps(&stretches),

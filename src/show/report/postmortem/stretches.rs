@@ -23,6 +23,8 @@ pub(super) struct Stretch {
     pub(super) sentence: String,
     /// defib's own network was broken.
     cut_off: bool,
+    /// defib ran, and had judged the cluster.
+    is_watched: bool,
     /// The rows that raised the findings behind the sentence, and the row that ended the stretch.
     pub(super) rows: Vec<i64>,
 }
@@ -64,13 +66,28 @@ pub(super) fn all(source: Source<'_>) -> Vec<Stretch> {
     let mut stretches: Vec<Stretch> = Vec::new();
     Past::replay(source.rows, |past, at_ms, seq| {
         let cluster = past.cluster(&source.about.watched.name);
-        let next = if cluster.watched { judged(cluster, source, at_ms, seq) } else { unseen(at_ms, seq) };
+        let mut next = if cluster.watched { judged(cluster, source, at_ms, seq) } else { unseen(at_ms, seq) };
+        if let (Some(Level::Outage), Some((_, shown))) = (next.level, &cluster.shown) {
+            backdate(&mut stretches, &mut next, shown.since_ms.unwrap_or(at_ms));
+        }
         begin(&mut stretches, next, seq);
     });
     if let Some(last) = stretches.last_mut() {
         last.until_ms = source.until_ms.max(last.from_ms);
     }
     stretches
+}
+
+/// Moves the start of an outage back to `since_ms`, from which `defib status` counted it. The row was written only when
+/// the outage was confirmed. The outage overlaps neither an earlier one nor the time in which defib did not run.
+fn backdate(stretches: &mut Vec<Stretch>, next: &mut Stretch, since_ms: i64) {
+    let gives_way = |last: &Stretch| last.level != Some(Level::Outage) && !last.cut_off && last.is_watched;
+    while let Some(last) = stretches.last().filter(|last| gives_way(last) && since_ms < next.from_ms) {
+        next.from_ms = since_ms.max(last.from_ms);
+        if next.from_ms == last.from_ms {
+            stretches.pop();
+        }
+    }
 }
 
 /// The state of the cluster from this row on.
@@ -90,12 +107,20 @@ fn judged(cluster: &Cluster, source: Source<'_>, at_ms: i64, seq: i64) -> Stretc
         rows.push(seq);
     }
     let sentence = if level.is_some() || status.cut_off { sentence } else { String::new() };
-    Stretch { from_ms: at_ms, until_ms: at_ms, level, sentence, cut_off: status.cut_off, rows }
+    Stretch { from_ms: at_ms, until_ms: at_ms, level, sentence, cut_off: status.cut_off, is_watched: true, rows }
 }
 
 /// defib did not watch from then on.
 fn unseen(at_ms: i64, seq: i64) -> Stretch {
-    Stretch { from_ms: at_ms, until_ms: at_ms, level: None, sentence: String::new(), cut_off: false, rows: vec![seq] }
+    Stretch {
+        from_ms: at_ms,
+        until_ms: at_ms,
+        level: None,
+        sentence: String::new(),
+        cut_off: false,
+        is_watched: false,
+        rows: vec![seq],
+    }
 }
 
 /// Starts the next stretch. The last stretch ends with this row, unless both are the same. Losses that appeared just

@@ -48,7 +48,7 @@ fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<Postmortem> {
         harmless: &BTreeSet::new(),
     })?;
     let all = [&made.summary, &made.impact, &made.cause, &made.chain, &made.before, &made.timeline, &made.done];
-    let all = all.into_iter().chain([&made.not_done, &made.to_do, &made.gaps]);
+    let all = all.into_iter().chain([&made.would_have_run, &made.not_done, &made.to_do, &made.gaps]);
     let cited = all.flatten().all(|one| !one.rows.is_empty() && one.text.len() > 1);
     assert!(cited, "{made:#?}");
     Some(made)

@@ -6,11 +6,12 @@ use super::{Scene, address, words};
 use crate::api::{Headline, Level, State};
 
 pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    let Headline { state, sentence, affected, since_ms, .. } = &scene.state.headline;
+    let Headline { state, affected, since_ms, .. } = &scene.state.headline;
+    let (level, title, sentence) = scene.state.headline.summary();
     html! {
         section #headline class={ "headline " (state) } data-live="" aria-label="State" {
             h1 #verdict aria-live="polite" {
-                span.state { (words::sign(*state)) " " span.word { (state.title()) } }
+                span.state { (words::sign(level)) " " span.word { (title) } }
                 " " span.sentence { (sentence) }
             }
             @if let Some(since) = since_ms.filter(|_| *state != Level::Well) {

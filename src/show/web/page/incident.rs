@@ -49,7 +49,8 @@ pub(in super::super) fn page(
                 div.folds {
                     (folded("impact", "Impact", "plain", &report.impact))
                     (folded("done", "What defib did", "commands", &report.done))
-                    (folded("not-done", "What defib did not do, and why", "plain", &report.not_done))
+                    (folded("would-have-run", "What defib would have run, if allowed", "plain", &report.would_have_run))
+                    (folded("not-done", "What a safety check or a pause blocked", "plain", &report.not_done))
                     (folded("chain", "Each symptom with its causes", "plain", &report.chain))
                     (folded("before", "The hour before", "plain", &report.before))
                     @if !others.is_empty() {

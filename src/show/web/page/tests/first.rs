@@ -38,6 +38,7 @@ fn report(text: &str) -> Postmortem {
         before: said.clone(),
         timeline: said.clone(),
         done: said.clone(),
+        would_have_run: said.clone(),
         not_done: said.clone(),
         to_do: said,
         logged: Vec::new(),

@@ -1,0 +1,50 @@
+//! When a held TLS connection stops showing what a new client would get. TLS checks certificates only in the
+//! handshake, so an old connection keeps working after they have expired.
+
+use std::time::{Duration, SystemTime};
+
+use defib_base::awake::Instant;
+use rustls::pki_types::UnixTime;
+
+use super::certificate::not_after;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ConnectionAge {
+    /// When the first certificate of the server's chain expires.
+    expires: Option<SystemTime>,
+    replace_at: Option<Instant>,
+}
+
+impl ConnectionAge {
+    /// For a new connection to a server with this chain, in DER.
+    pub(super) fn new(chain: &[impl AsRef<[u8]>], held_for_max: Option<Duration>) -> ConnectionAge {
+        ConnectionAge {
+            expires: chain.iter().filter_map(|certificate| not_after(certificate.as_ref())).min(),
+            replace_at: held_for_max.map(|duration| Instant::now() + duration),
+        }
+    }
+
+    /// Whether the connection may still be used. It reads the clock by which rustls would judge a new handshake.
+    pub(super) fn is_current(self) -> bool {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs());
+        self.expires.is_none_or(|expires| now <= expires) && self.replace_at.is_none_or(|at| Instant::now() < at)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use defib_engine::observation::{Failure, TlsFault};
+
+    use crate::client::Trouble;
+
+    /// Repeats a request until it fails because the server's certificate has expired.
+    pub(crate) async fn await_expiry(request: impl AsyncFn() -> Option<Trouble>) {
+        for _ in 0..600 {
+            if let Some(Trouble::Failed(Failure::Tls { fault: TlsFault::Expired(_), .. })) = request().await {
+                return;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+        panic!("the client still trusts the server a minute later");
+    }
+}
