@@ -8,6 +8,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use defib_clusters::client::detail;
 use defib_config::{Input, Receiver};
 use defib_journal::Notice;
@@ -25,6 +26,8 @@ pub(super) const WITHIN: Duration = Duration::from_secs(30);
 const SAID_BYTES_MAX: u64 = 4_096;
 /// A program may leave a child behind that delivers the message, and holds the outputs open.
 const SAID_WITHIN: Duration = Duration::from_millis(200);
+/// The most bytes in one encoded word of a subject, so that its line has at most 76 characters.
+const WORD_BYTES_MAX: usize = 39;
 
 /// Runs the program, and returns the beginning of what it printed.
 pub(super) async fn tell(to: &Receiver, notice: &Notice, quiet: bool, link: Option<&str>) -> Result<String, SendError> {
@@ -37,13 +40,28 @@ pub(super) async fn tell(to: &Receiver, notice: &Notice, quiet: bool, link: Opti
         Input::Mail => format!(
             "Subject: {}\nMIME-Version: 1.0\nContent-Type: text/plain; charset=utf-8\n\
              Content-Transfer-Encoding: 8bit\nAuto-Submitted: auto-generated\n\n{text}\n",
-            title.replace(|letter: char| !(' '..='~').contains(&letter), "?")
+            subject(title)
         ),
     };
     let mut command = Command::new(to.command.first().map_or("", String::as_str));
     command.args(to.command.iter().skip(1));
     command.envs([("DEFIB_TITLE", title), ("DEFIB_TEXT", &text), ("DEFIB_JSON", &json)]).env_remove("NOTIFY_SOCKET");
     run(command, &input, WITHIN).await
+}
+
+/// The value of the header `Subject`. Text that is not ASCII becomes encoded words (RFC 2047).
+fn subject(title: &str) -> String {
+    let title = title.replace(char::is_control, "?");
+    if title.is_ascii() {
+        return title;
+    }
+    let (mut words, mut rest) = (Vec::new(), title.as_str());
+    while !rest.is_empty() {
+        let (word, after) = rest.split_at(rest.floor_char_boundary(WORD_BYTES_MAX));
+        words.push(format!("=?utf-8?B?{}?=", BASE64_STANDARD.encode(word)));
+        rest = after;
+    }
+    words.join("\n ")
 }
 
 /// A program with everything that it has started. Dropping this kills them all, unless the program has ended.
@@ -137,5 +155,17 @@ mod tests {
             }
         };
         timeout(WITHIN, gone).await.unwrap();
+    }
+
+    #[test]
+    fn a_subject_keeps_letters_of_any_language() {
+        assert_eq!(subject("prod: Outage\nBcc: x"), "prod: Outage?Bcc: x");
+        assert_eq!(subject("José"), "=?utf-8?B?Sm9zw6k=?=");
+        let title = "prod: Outage, श्रीनिवास श्रीनिवास has seen it";
+        let header = format!("Subject: {}", subject(title));
+        let decoded = |line: &str| String::from_utf8(BASE64_STANDARD.decode(line.split('?').nth(3).unwrap()).unwrap());
+        assert_eq!(header.lines().map(|line| decoded(line).unwrap()).collect::<String>(), title);
+        assert!(header.lines().all(|line| line.len() <= 76), "{header}");
+        assert!(header.lines().skip(1).all(|line| line.starts_with(' ')), "{header}");
     }
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::http::Post;
 use super::seen::LABEL;
-use super::text::{Piece, clipped, cut, pieces};
+use super::text::{Piece, clipped, cut, href, pieces};
 
 const CONTENT_MAX: usize = 2_000;
 const DESCRIPTION_MAX: usize = 4_096;
@@ -26,7 +26,7 @@ pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>) -> Post {
     let piece = |piece: Piece<'_>| match piece {
         Piece::Words(text) => literal(text),
         Piece::Code(text) => format!("`{text}`"),
-        Piece::Link(url) => format!("<{url}>"),
+        Piece::Link(url) => format!("<{}>", href(url)),
     };
     let lines: Vec<String> = notice.text.lines().map(|line| pieces(line).into_iter().map(piece).collect()).collect();
     let link = link.map_or_else(String::new, |url| format!("\n[{LABEL}]({url})"));

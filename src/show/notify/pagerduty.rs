@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::http::Post;
 use super::seen::LABEL;
-use super::text::{Piece, cut, pieces};
+use super::text::{Piece, cut, href, pieces};
 
 const SUMMARY_MAX: usize = 1_024;
 
@@ -41,7 +41,8 @@ fn triggered(mut event: Value, notice: &Notice, link: Option<&str>) -> Value {
         Piece::Link(url) => Some((url, "Runbook")),
         Piece::Words(_) | Piece::Code(_) => None,
     });
-    let links = runbook.chain(link.map(|url| (url, LABEL))).map(|(url, text)| json!({ "href": url, "text": text }));
+    let links =
+        runbook.chain(link.map(|url| (url, LABEL))).map(|(url, text)| json!({ "href": href(url), "text": text }));
     // A call or an SMS has only the summary.
     let first: Vec<&str> = notice.text.lines().take(3).collect();
     event["client"] = json!("defib");

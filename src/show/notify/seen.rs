@@ -8,12 +8,14 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use defib_base::shown::escaped;
 use defib_config::Receiver;
 use defib_journal::Notice;
 use ring::hmac::{HMAC_SHA256, Key, sign};
 use ring::rand::SystemRandom;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
+use unicode_segmentation::UnicodeSegmentation;
 
 use super::SendError;
 use super::receiver::seen_topic;
@@ -61,9 +63,19 @@ pub(super) fn link(to: &Receiver, notice: &Notice) -> Option<String> {
 /// A name that somebody gave, without anything that could be a mention, a link or markup; `None` if nothing is left.
 #[must_use]
 pub fn name(given: &str) -> Option<String> {
-    let words = given.split(|letter: char| !letter.is_alphanumeric() && !"-'".contains(letter));
-    let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
-    let name: String = defib_base::shown::escaped(&words.join(" ")).chars().take(NAME_CHARS_MAX).collect();
+    let is_letter = |letter: char| letter.is_alphanumeric() || "-'’".contains(letter);
+    let is_visible_mark = |mark: &char| !mark.is_ascii() && escaped(mark.encode_utf8(&mut [0; 4])).starts_with(*mark);
+    let mut letters = String::new();
+    // A letter keeps its combining marks, such as an accent or a virama.
+    for grapheme in given.graphemes(true) {
+        let mut chars = grapheme.chars();
+        match chars.next() {
+            Some(first) if is_letter(first) => letters.extend([first].into_iter().chain(chars.filter(is_visible_mark))),
+            _ => letters.push(' '),
+        }
+    }
+    let words: Vec<&str> = letters.split_whitespace().collect();
+    let name: String = escaped(&words.join(" ")).chars().take(NAME_CHARS_MAX).collect();
     (!name.is_empty()).then(|| name.trim_end().to_owned())
 }
 
@@ -151,5 +163,14 @@ mod tests {
         assert_eq!(name("<!channel> @all https://a.example").as_deref(), Some("channel all https a example"));
         assert_eq!(name(&"x".repeat(5_000)).map(|name| name.len()), Some(NAME_CHARS_MAX));
         assert_eq!(name("@ \u{202e}"), None);
+    }
+
+    #[test]
+    fn a_name_keeps_its_combining_marks() {
+        for given in ["श्रीनिवास", "Jose\u{301} O’Neil", "สมศักดิ์", "செந்தில்"]
+        {
+            assert_eq!(name(given).as_deref(), Some(given));
+        }
+        assert_eq!(name("a\u{200c}b @\u{301}c \u{d4e}@d").as_deref(), Some("ab c \u{d4e}d"));
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::http::Post;
 use super::seen::LABEL;
-use super::text::{Piece, cut, pieces};
+use super::text::{Piece, cut, href, pieces};
 
 /// A header has 150 characters at most.
 const HEADER_MAX: usize = 150;
@@ -17,7 +17,7 @@ pub(super) fn post(notice: &Notice, link: Option<&str>) -> Post {
     let element = |piece: Piece<'_>| match piece {
         Piece::Words(text) => words(text),
         Piece::Code(text) => json!({ "type": "text", "text": text, "style": { "code": true } }),
-        Piece::Link(url) => json!({ "type": "link", "url": url }),
+        Piece::Link(url) => json!({ "type": "link", "url": href(url) }),
     };
     let line = |line| pieces(line).into_iter().map(element).chain([words("\n")]);
     let mut elements: Vec<Value> = notice.text.lines().flat_map(line).collect();

@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 
 use super::http::Post;
 use super::seen::LABEL;
-use super::text::{Piece, pieces};
+use super::text::{Piece, href, pieces};
 
 pub(super) fn post(notice: &Notice, link: Option<&str>) -> Post {
     let open = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
     let run = |piece: Piece<'_>| match piece {
         Piece::Words(text) => json!({ "type": "TextRun", "text": text }),
         Piece::Code(text) => json!({ "type": "TextRun", "text": text, "fontType": "Monospace" }),
-        Piece::Link(url) => json!({ "type": "TextRun", "text": url, "selectAction": open("Runbook", url) }),
+        Piece::Link(url) => json!({ "type": "TextRun", "text": url, "selectAction": open("Runbook", &href(url)) }),
     };
     let block = |inlines: Vec<Value>| json!({ "type": "RichTextBlock", "inlines": inlines });
     let colour = match notice.event {

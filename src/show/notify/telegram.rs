@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::http::Post;
 use super::seen::LABEL;
-use super::text::{Piece, cut, pieces};
+use super::text::{Piece, cut, href, pieces};
 
 const PATH: &str = "/sendMessage";
 /// A message has 4,096 characters at most, without its tags. The text takes 3,000.
@@ -26,7 +26,7 @@ pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>, chat: &str)
     let piece = |piece: Piece<'_>| match piece {
         Piece::Words(text) => text.split(' ').map(word).collect::<Vec<_>>().join(" "),
         Piece::Code(text) => code(text),
-        Piece::Link(url) => anchor(url, url),
+        Piece::Link(url) => anchor(&href(url), url),
     };
     let mut lines = vec![format!("<b>{}</b>", html(&cut(&notice.title, TITLE_MAX)))];
     lines.extend(notice.text.lines().map(|line| pieces(line).into_iter().map(piece).collect::<String>()));

@@ -6,6 +6,7 @@
 use defib_base::shown::escaped;
 use defib_base::wall;
 use defib_journal::{Body, Outcome, Seen};
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::api::{Level, MODEL, State};
 use crate::report::line;
@@ -126,10 +127,16 @@ pub(super) enum Piece<'a> {
     Link(&'a str),
 }
 
+/// The target of a [`Piece::Link`]: its address in ASCII, which every receiver accepts.
+pub(super) fn href(link: &str) -> String {
+    utf8_percent_encode(link, CONTROLS).to_string()
+}
+
 /// The parts of one line of a message.
 pub(super) fn pieces(line: &str) -> Vec<Piece<'_>> {
     let is_link = |text: &&str| {
-        let plain = |letter: char| letter.is_ascii_graphic() && !"<>\"`".contains(letter);
+        // An address with `…` was cut.
+        let plain = |letter: char| !(letter.is_whitespace() || letter.is_control() || "<>\"`…".contains(letter));
         ["https://", "http://"].iter().any(|scheme| text.starts_with(scheme)) && text.chars().all(plain)
     };
     if let Some(link) = line.strip_prefix(RUNBOOK).filter(is_link) {
@@ -205,6 +212,7 @@ mod tests {
         assert_eq!(pieces("Why: a ` b"), [Words("Why: a ` b")]);
         assert_eq!(pieces("Runbook: https://a.example/b"), [Words(RUNBOOK), Link("https://a.example/b")]);
         assert_eq!(pieces("Runbook: the red folder"), [Words("Runbook: the red folder")]);
+        assert_eq!(pieces("Runbook: https://a.example/b…"), [Words("Runbook: https://a.example/b…")]);
         assert_eq!(pieces(""), []);
     }
 }

@@ -142,3 +142,15 @@ fn a_rehearsed_outage_reaches_every_service_in_words_for_people() {
     assert!(log.contains("\nDone: defib restarted kube-vip on cp") && !log.contains("done: stopped"), "{log}");
     assert!(!log.contains("ops.example"), "the proxy leads to the real defib: {log}");
 }
+
+#[test]
+fn a_runbook_with_letters_outside_ascii_is_a_link_at_every_service() {
+    let (stage, services) = (Stage::new(), Services::start(false));
+    stage.configure(&services.configure(&stage));
+    let (title, text) = ("prod: Outage".to_owned(), "Runbook: https://wiki.example/Ausfälle?a=%20".to_owned());
+    tell(&stage, &Notice { title, text, event: Event::Outage, ..Notice::default() });
+    for name in NAMES {
+        let body = &services.taken(name)[0];
+        assert!(body.contains("https://wiki.example/Ausf%C3%A4lle?a=%20"), "{name}: {body}");
+    }
+}
