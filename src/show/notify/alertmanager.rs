@@ -2,6 +2,7 @@
 //!
 //! An alert expires unless it is sent again, so defib sends it every minute. Alertmanager identifies an alert by its
 //! labels, and the severity is one of them. So there are two alerts, and one of them is always resolved.
+//! Once the alert is critical, it stays so until the outage is over.
 
 use std::time::Duration;
 
@@ -30,7 +31,8 @@ pub(super) fn base(address: &str) -> String {
 }
 
 pub(super) fn post(notice: &Notice, now: UnixMs) -> Post {
-    let critical = notice.is_outage() || notice.event == Event::NeedsPerson;
+    // Messages from older journals lack `critical`.
+    let critical = notice.critical || notice.is_outage() || notice.event == Event::NeedsPerson;
     let begins = UnixMs(notice.since_ms.min(now.0));
     let alert = |severity: &str, is: bool| {
         let ends = match notice.event {
@@ -53,4 +55,26 @@ pub(super) fn post(notice: &Notice, now: UnixMs) -> Post {
     };
     let alerts = json!([alert("critical", critical), alert("warning", !critical)]);
     Post { path: PATH, ..Post::json(&alerts) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn a_later_message_does_not_resolve_the_critical_alert() {
+        let now = UnixMs(1_800_000_000_000);
+        let firing = |event, critical| {
+            let notice = Notice { event, critical, state: "degraded".to_owned(), ..Notice::default() };
+            let alerts: Vec<Value> = serde_json::from_str(&post(&notice, now).body).unwrap();
+            let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&date_time(now.0)));
+            firing.map(|alert| alert["labels"]["severity"].clone()).collect::<Vec<_>>()
+        };
+        assert_eq!(firing(Event::Degraded, false), ["warning"]);
+        assert_eq!(firing(Event::NeedsPerson, false), ["critical"]);
+        assert_eq!(firing(Event::Reminder, true), ["critical"]);
+        assert_eq!(firing(Event::Recovered, true), [""; 0]);
+    }
 }
