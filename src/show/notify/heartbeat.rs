@@ -15,11 +15,13 @@ use tokio::task::JoinSet;
 use super::Receivers;
 use super::http::Post;
 use super::outbox::keep;
-use super::receiver::send;
+use super::receiver::{SendError, send};
 use crate::hub::Hub;
 
 const START: &str = "/start";
 const EVERY: Duration = Duration::from_secs(60);
+/// The wait after a lost sign of life. Healthchecks counts at most five in a minute.
+const RETRY_AFTER: Duration = Duration::from_secs(15);
 /// The loop runs a turn every second, so it hangs if the last turn is older than this.
 const LATE: Duration = Duration::from_secs(10);
 
@@ -54,9 +56,7 @@ async fn beat(to: Receiver, hub: Arc<Hub>, journal: Weak<Journal>) {
         if let (true, Err(error)) = (net.report(sent.as_ref().err().map(ToString::to_string)), &sent) {
             tracing::warn!(to = to.name, %error, "no sign of life was taken");
         }
-        // `/start` does not count as a sign of life, and a restarted defib must send one soon. After this wait, a loop
-        // that has never run a turn counts as hanging.
-        tokio::time::sleep(if path == START { LATE + Duration::from_secs(2) } else { EVERY }).await;
+        tokio::time::sleep(wait_after(path, sent.as_ref().err())).await;
         path = loop {
             let kept = keep(&journal, Vec::new()).await;
             if let Some(path) = sign(hub.late(), kept) {
@@ -64,6 +64,17 @@ async fn beat(to: Receiver, hub: Arc<Hub>, journal: Weak<Journal>) {
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         };
+    }
+}
+
+/// The wait between a sign to `path` and the next one.
+fn wait_after(path: &str, error: Option<&SendError>) -> Duration {
+    match error {
+        // `/start` does not count as a sign of life, and a restarted defib must send one soon. After this wait, a loop
+        // that has never run a turn counts as hanging.
+        _ if path == START => LATE + Duration::from_secs(2),
+        None => EVERY,
+        Some(error) => error.rest().clamp(RETRY_AFTER, EVERY),
     }
 }
 
@@ -81,5 +92,13 @@ mod tests {
         let late = |seconds| Duration::from_secs(seconds);
         assert_eq!((sign(late(1), true), sign(late(1), false)), (Some(""), Some("/fail")));
         assert_eq!((sign(late(11), true), sign(late(11), false)), (None, None));
+    }
+
+    #[test]
+    fn a_lost_sign_of_life_is_repeated_soon() {
+        let seconds = |error: Option<SendError>| wait_after("", error.as_ref()).as_secs();
+        let answered = |status, rest| Some(SendError::Answered { status, said: String::new(), rest });
+        assert_eq!([None, Some(SendError::Late), answered(502, None)].map(seconds), [60, 15, 15]);
+        assert_eq!([30, 3_600].map(|asked| seconds(answered(429, Some(Duration::from_secs(asked))))), [30, 60]);
     }
 }
