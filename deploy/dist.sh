@@ -120,7 +120,7 @@ Architecture: $machine
 Maintainer: The defib developers <defib@localhost>
 Installed-Size: $(du -sk "$root/usr" | cut -f 1)
 Depends: systemd (>= 250)
-Suggests: ca-certificates
+Recommends: ca-certificates
 Section: admin
 Priority: optional
 Description: defibrillator for Kubernetes control planes
