@@ -61,6 +61,7 @@ pub fn of(config: &Config) -> Vec<Fault> {
     };
     let mut faults: Vec<Fault> = listener(config).into_iter().collect();
     faults.extend(config.notify.iter().flat_map(|receiver| of_receiver(config, receiver)));
+    faults.extend(config.notify.iter().flat_map(|receiver| receiver_warnings(config, receiver)));
     faults.extend(config.hypervisors.iter().flat_map(|hypervisor| beneath(config, hypervisor)));
     for cluster in &config.clusters {
         for (what, named, error) in credentials(cluster) {
@@ -125,7 +126,8 @@ pub(crate) fn of_receiver(config: &Config, to: &Receiver) -> Vec<Fault> {
     };
     let line = |named: &Path, used| secret::read(named, used).map_err(unusable);
     let said = |error: Option<SendError>| error.map_or(Ok(()), |error| Err(error.to_string()));
-    let address = |named: &Path| said(notify::address_fault(&line(named, Use::Text)?));
+    let address = |named: &Path| said(notify::address_fault(to, &line(named, Use::Text)?));
+    let topic = |named: &Path| said(notify::topic_fault(&line(named, Use::Text)?));
     let authority = |named: &Path| {
         file::read(named, 0).map_err(|error| unusable(error.into()))?;
         said(notify::authority_fault(named))
@@ -133,20 +135,38 @@ pub(crate) fn of_receiver(config: &Config, to: &Receiver) -> Vec<Fault> {
     let program = to.command.first().map(PathBuf::from);
     let files: [(Option<&PathBuf>, &Check<'_>); 6] = [
         (to.url.as_ref(), &address),
-        (to.seen_url.as_ref(), &address),
+        (to.seen_url.as_ref(), &topic),
         (program.as_ref(), &|named| said(notify::program_fault(named))),
         (to.token.as_ref(), &|named| line(named, Use::Token).map(drop)),
-        (to.secret.as_ref(), &|named| line(named, Use::Text).map(drop)),
+        (to.secret.as_ref(), &|named| file::line(named).map(drop).map_err(|error| unusable(error.into()))),
         (to.ca.as_ref(), &authority),
     ];
-    let fault = |(named, check): (Option<&PathBuf>, &Check<'_>)| {
-        // Only the service itself can read systemd's credentials.
-        let named = named.filter(|named| !named.starts_with(CREDENTIALS))?;
-        let text = check(named).err()?;
-        let place = place(config, named).unwrap_or_else(|| config.file.display().to_string());
-        Some(Fault { place, whose: format!("notify {}", to.name), text, blinds: None, is_warning: false })
+    files.into_iter().filter_map(|(named, check)| receiver_fault(config, to, named?, check)).collect()
+}
+
+/// Doubtful settings of a receiver, with which its messages are still sent.
+pub(crate) fn receiver_warnings(config: &Config, to: &Receiver) -> Vec<Fault> {
+    let signing_secret = |named: &Path| match secret::read(named, Use::Text) {
+        Ok(_) | Err(SecretError::Read(_)) => Ok(()),
+        Err(error) => Err(format!("defib signs with the whole first line of `secret-file`, but {error}")),
     };
-    files.into_iter().filter_map(fault).collect()
+    let proxy = |named: &Path| {
+        let error = file::line(named).ok().and_then(|address| notify::proxy_fault(&address));
+        error.map_or(Ok(()), |error| Err(error.to_string()))
+    };
+    let files: [(Option<&PathBuf>, &Check<'_>); 2] = [(to.secret.as_ref(), &signing_secret), (to.url.as_ref(), &proxy)];
+    let faults = files.into_iter().filter_map(|(named, check)| receiver_fault(config, to, named?, check));
+    faults.map(|fault| Fault { is_warning: true, ..fault }).collect()
+}
+
+fn receiver_fault(config: &Config, to: &Receiver, named: &Path, check: &Check<'_>) -> Option<Fault> {
+    // Only the service itself can read systemd's credentials.
+    if named.starts_with(CREDENTIALS) {
+        return None;
+    }
+    let text = check(named).err()?;
+    let place = place(config, named).unwrap_or_else(|| config.file.display().to_string());
+    Some(Fault { place, whose: format!("notify {}", to.name), text, blinds: None, is_warning: false })
 }
 
 /// Reads a file, and says what is wrong with it.

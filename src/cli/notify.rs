@@ -5,8 +5,9 @@ use clap::Subcommand;
 use super::{Exit, error_line, runtime, sentence};
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::faults;
 use crate::journal::{Event, Notice};
-use crate::notify::{SendError, seen, tell};
+use crate::notify::{Doubt, SendError, seen, tell};
 use crate::shown::escaped;
 
 #[derive(Debug, clap::Args)]
@@ -53,7 +54,14 @@ async fn test(config: &Config) -> Exit {
     let mut exit = Exit::Well;
     for to in &config.notify {
         let name = format!("{} ({})", to.name, to.kind.name());
-        match tell(to, &notice, now).await {
+        for warning in faults::receiver_warnings(config, to) {
+            error_line(&warning.to_string());
+        }
+        let sent = tell(to, &notice, now).await;
+        if let Some(doubt) = sent.as_ref().ok().and_then(|said| Doubt::tolerated(to.kind, said)) {
+            error_line(&format!("defib: warning: {name}: {doubt}"));
+        }
+        match sent {
             Ok(said) if said.is_empty() => sentence(&format!("✓ {name} took it")),
             Ok(said) => sentence(&format!("✓ {name} took it, and says: {}", escaped(&said))),
             Err(error) => {

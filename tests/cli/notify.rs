@@ -1,6 +1,8 @@
 //! People are told: by a real daemon, through every kill, in spite of receivers that hang, and through a real
 //! Alertmanager.
 
+#[path = "notify/access.rs"]
+mod access;
 #[path = "notify/chats.rs"]
 mod chats;
 #[path = "notify/seen.rs"]
@@ -42,7 +44,7 @@ fn now() -> UnixMs {
 }
 
 /// Reads a request. One that a kill cut off was not sent.
-fn request(reader: &mut BufReader<TcpStream>) -> std::io::Result<Option<Sent>> {
+fn request(reader: &mut BufReader<impl Read>) -> std::io::Result<Option<Sent>> {
     let mut lines = Vec::new();
     loop {
         let mut line = String::new();
@@ -398,6 +400,7 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
             since_ms: began.0,
             state: state.to_owned(),
             title: format!("prod: {state}"),
+            critical: event != Event::Degraded,
             ..Notice::default()
         };
         runtime.block_on(defib::notify::tell(&to, &notice, now())).unwrap();
@@ -412,11 +415,11 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
         };
         inbox.of("/told").into_iter().flat_map(alerts).any(|alert| alert == wanted)
     };
-    tell(Event::Outage, "outage");
-    await_that("the outage fires", || told("critical firing"));
-    assert!(!told("warning firing"));
     tell(Event::Degraded, "degraded");
-    await_that("it is less severe", || told("critical resolved") && told("warning firing"));
+    await_that("the warning fires", || told("warning firing"));
+    assert!(!told("critical firing"));
+    tell(Event::Outage, "outage");
+    await_that("it is more severe", || told("warning resolved") && told("critical firing"));
     tell(Event::Recovered, "well");
     let over = |sent: &Sent| serde_json::from_str::<Value>(&sent.body).unwrap()["status"] == "resolved";
     await_that("it is over", || inbox.of("/told").last().is_some_and(over));

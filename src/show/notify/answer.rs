@@ -7,7 +7,8 @@
 //! - Alertmanager: nothing (`PostAlertsOK` in its API, version 2). Programs that imitate it answer JSON.
 //! - Healthchecks: `OK`, or `Created` for a new check (`hc/api/views.py`). The service healthchecks.io answers
 //!   `OK (not found)` and `OK (rate limited)` for a sign of life that it drops. Other such services have other words.
-//! - Slack: `ok`. Discord: the saved message as JSON, with its `id`. A workflow of Teams: nothing.
+//! - Slack: `ok`, or JSON with `"ok": true` from a workflow.
+//! - Discord: the saved message as JSON, with its `id`. A workflow of Teams: nothing.
 //! - Telegram: JSON with `"ok": true`. PagerDuty: JSON with `"status": "success"`.
 //! - A webhook may answer anything, so only a clear refusal counts.
 
@@ -31,6 +32,16 @@ pub enum Doubt {
     Foreign(Kind),
 }
 
+impl Doubt {
+    /// The doubt about an answer that still counts as an acceptance, and gets only a warning. Programs that imitate
+    /// Alertmanager or ntfy may answer a plain `ok`.
+    #[must_use]
+    pub fn tolerated(kind: Kind, said: &str) -> Option<Doubt> {
+        let is_imitated = matches!(kind, Kind::Alertmanager | Kind::Ntfy);
+        (is_imitated && said.trim().eq_ignore_ascii_case("ok")).then_some(Doubt::Foreign(kind))
+    }
+}
+
 /// `None`: the message was accepted. `said` is the beginning of the answer.
 pub(super) fn doubt(kind: Kind, said: &str) -> Option<Doubt> {
     let said = said.trim_start_matches('\u{feff}').trim();
@@ -47,7 +58,7 @@ pub(super) fn doubt(kind: Kind, said: &str) -> Option<Doubt> {
         Kind::Alertmanager if said.is_empty() || json.is_some() => None,
         Kind::Slack if said == "ok" => None,
         Kind::Teams if said.is_empty() => None,
-        Kind::Telegram if json.as_ref().is_some_and(|json| json["ok"] == true) => None,
+        Kind::Slack | Kind::Telegram if json.as_ref().is_some_and(|json| json["ok"] == true) => None,
         Kind::PagerDuty if json.as_ref().is_some_and(|json| json["status"] == "success") => None,
         Kind::Heartbeat => said.strip_prefix("OK")?.trim_start().starts_with('(').then_some(Doubt::Dropped),
         _ => Some(Doubt::Foreign(kind)),
@@ -85,6 +96,7 @@ mod tests {
             (Kind::Webhook, "{\"error\":null}"),
             (Kind::Webhook, "{\"ok\":true,\"error\":\"none\"}"),
             (Kind::Webhook, PAGE),
+            (Kind::Slack, "{\"ok\":true}"),
         ] {
             assert_eq!(doubt(kind, said), None, "{kind:?}: {said}");
         }

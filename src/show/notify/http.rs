@@ -6,27 +6,30 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use defib_base::awake::Instant;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use defib_base::clock::Clock;
 use defib_base::pem;
 use defib_clusters::client::exchange::exchange;
 use defib_clusters::client::failure::trouble_of_io;
-use defib_clusters::client::named::{addresses, dial_first};
 use defib_clusters::client::tls::for_the_web;
 use defib_engine::observation::Stage;
+use defib_engine::time::UnixMs;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
-use hyper::header::{CONTENT_TYPE, HOST, HeaderMap, RETRY_AFTER, USER_AGENT};
+use hyper::header::{CONTENT_TYPE, DATE, HOST, HeaderMap, RETRY_AFTER, USER_AGENT};
 use hyper::{Method, Response, Uri};
+use hyper_util::client::proxy::matcher::Intercept;
+use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde_json::Value;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::SendError;
+use super::connect::{ProxySettings, connect, host_of};
 
 /// The time limit for a request, from the DNS lookup to the status.
 pub(super) const WITHIN: Duration = Duration::from_secs(10);
@@ -40,13 +43,6 @@ const STREAM_BYTES_MAX: usize = 1024 * 1024;
 const LINE_BYTES_MAX: usize = 8 * 1024;
 /// The public CAs take 250 KiB.
 const AUTHORITIES_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// The files with the public CAs: Debian, Red Hat, SUSE, Alpine.
-const AUTHORITIES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 /// The request that one kind of receiver expects.
 #[derive(Debug, Default)]
@@ -72,8 +68,9 @@ impl Post {
 /// The address of a receiver.
 pub(super) struct Address {
     uri: Uri,
-    host: String,
     port: u16,
+    /// `None`: the connection is direct.
+    proxy: Option<Intercept>,
     /// `None`: without TLS.
     tls: Option<Arc<ClientConfig>>,
 }
@@ -83,9 +80,9 @@ impl Address {
     /// that is `None`.
     pub(super) fn read(text: &str, ca: Option<&Path>) -> Result<Address, SendError> {
         let (uri, port) = parts(text)?;
-        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+        let proxy = ProxySettings::from_env().proxy_for(&uri);
         let tls = (uri.scheme_str() == Some("https")).then(|| trust(ca)).transpose()?;
-        Ok(Address { uri, host, port, tls })
+        Ok(Address { uri, port, proxy, tls })
     }
 
     /// The address's own path and query, each with what the request adds.
@@ -134,32 +131,54 @@ impl Address {
         }
         // This fails if the token cannot be a header's value.
         let request = request.body(Full::new(Bytes::from(post.body))).map_err(|_| SendError::NoRequest)?;
-        let stream = self.connect().await?;
+        let stream = connect(&self.uri, self.port, self.proxy.as_ref()).await?;
         let Some(tls) = &self.tls else { return exchange(stream, request, read).await };
-        let name = ServerName::try_from(self.host.clone()).map_err(|_| SendError::NoAddress)?;
+        let name = ServerName::try_from(host_of(&self.uri).to_owned()).map_err(|_| SendError::NoAddress)?;
         let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
         exchange(stream.map_err(|error| trouble_of_io(&error, Stage::Handshake))?, request, read).await
     }
+}
 
-    async fn connect(&self) -> Result<TcpStream, SendError> {
-        let found = addresses(&self.host, self.port).await.map_err(|_| SendError::NoName)?;
-        Ok(dial_first(&found, Instant::now() + WITHIN).await?)
+/// The user name and password in an address, for basic authentication.
+pub(super) struct Login {
+    /// `USER:PASSWORD` in base64, as the header has it.
+    pub(super) encoded: String,
+    pub(super) password: String,
+}
+
+impl Login {
+    pub(super) fn of(address: &str) -> Option<Login> {
+        let (user_info, _) = split_user_info(address)?;
+        let (user, password) = user_info.split_once(':').unwrap_or((user_info, ""));
+        let encoded = BASE64_STANDARD.encode(Vec::from_iter(percent_decode_str(&format!("{user}:{password}"))));
+        Some(Login { encoded, password: percent_decode_str(password).decode_utf8_lossy().into_owned() })
     }
 }
 
-/// An `http://` or `https://` address, and its port.
+/// `USER:PASSWORD`, and the address without it. `None`: the address has no such part.
+fn split_user_info(address: &str) -> Option<(&str, String)> {
+    let (scheme, rest) = address.split_once("://")?;
+    let (user_info, _) = rest.split(['/', '?', '#']).next()?.rsplit_once('@')?;
+    Some((user_info, format!("{scheme}://{}", &rest[user_info.len() + 1..])))
+}
+
+/// An `http://` or `https://` address without its [`Login`], and its port.
 pub(super) fn parts(text: &str) -> Result<(Uri, u16), SendError> {
+    let text = split_user_info(text).map_or_else(|| text.to_owned(), |(_, rest)| rest);
+    // A `/` in a password ends the authority, so the beginning of the password is taken for a port.
+    let bad_port = if text.contains('@') { SendError::UnescapedPassword } else { SendError::NoPort };
     let uri: Uri = text.parse().map_err(|_| SendError::NoAddress)?;
-    let (authority, host) = (uri.authority().map_or("", |one| one.as_str()), uri.host().unwrap_or_default());
+    let (authority, host) =
+        (uri.authority().map_or("", |authority| authority.as_str()), uri.host().unwrap_or_default());
     let usual = match uri.scheme_str() {
-        _ if authority.contains('@') || host.trim_matches(['[', ']']).is_empty() => return Err(SendError::NoAddress),
+        _ if host_of(&uri).is_empty() => return Err(SendError::NoAddress),
         Some("http") => 80,
         Some("https") => 443,
         _ => return Err(SendError::NoAddress),
     };
     let port = match authority.strip_prefix(host) {
         Some("" | ":") => usual,
-        _ => uri.port_u16().filter(|port| *port != 0).ok_or(SendError::NoPort)?,
+        _ => uri.port_u16().filter(|port| *port != 0).ok_or(bad_port)?,
     };
     Ok((uri, port))
 }
@@ -209,18 +228,25 @@ async fn lines(response: Response<Incoming>, mut take: impl FnMut(&[u8])) -> Res
     Ok(())
 }
 
-/// How long the server asks us to wait, if it gives seconds. Discord and Telegram give them in the body.
+/// How long the server asks us to wait. Discord and Telegram say that in the body.
 fn rest(headers: &HeaderMap, said: &str) -> Option<Duration> {
-    let header = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).map(str::trim);
+    let date = |name| httpdate::parse_http_date(text(name)?).ok()?.duration_since(UNIX_EPOCH).ok();
+    // A date is by the server's clock, which may differ from ours.
+    let now = || date(DATE).unwrap_or_else(|| Clock::start().now().wall.since(UnixMs(0)));
+    let until_date = || Some(date(RETRY_AFTER)?.saturating_sub(now()).as_secs_f64());
+    let header = text(RETRY_AFTER).and_then(|seconds| seconds.parse().ok()).or_else(until_date);
     let said: Value = serde_json::from_str(said).unwrap_or_default();
     let asked = [header, said["retry_after"].as_f64(), said["parameters"]["retry_after"].as_f64()];
     asked.into_iter().filter_map(|seconds| Duration::try_from_secs_f64(seconds?).ok()).max()
 }
 
-/// TLS for a server whose certificate comes from this CA, or from a public one.
+/// TLS for a server whose certificate comes from this CA, or from one that the system trusts.
 pub(super) fn trust(ca: Option<&Path>) -> Result<Arc<ClientConfig>, SendError> {
-    let usual = || AUTHORITIES.iter().map(Path::new).find(|file| file.exists());
-    let file = ca.or_else(usual).ok_or(SendError::NoAuthority)?;
+    let Some(file) = ca else {
+        // A file that cannot be read leaves the CAs of the other files usable.
+        return for_the_web(rustls_native_certs::load_native_certs().certs).ok_or(SendError::NoSystemAuthority);
+    };
     let bytes = defib_base::file::read(file, AUTHORITIES_BYTES_MAX).map_err(|_| SendError::NoAuthority)?;
     let blocks = pem::blocks(&bytes).map_err(|_| SendError::NoAuthority)?;
     let authorities = blocks.into_iter().map(|block| CertificateDer::from(block.content));

@@ -20,6 +20,7 @@
 mod alertmanager;
 mod answer;
 mod command;
+mod connect;
 mod discord;
 mod heartbeat;
 mod http;
@@ -51,7 +52,7 @@ use crate::hub::Hub;
 use crate::past::{Past, Stamp};
 pub use answer::Doubt;
 use outbox::{Outbox, keep};
-pub use receiver::{SendError, address_fault, authority_fault, program_fault, tell};
+pub use receiver::{SendError, address_fault, authority_fault, program_fault, proxy_fault, tell, topic_fault};
 use thread::{Thread, since};
 
 /// How often the clusters' states are checked.

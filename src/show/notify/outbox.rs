@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::alertmanager::AGAIN_EVERY;
+use super::answer::Doubt;
 use super::receiver::{SendError, tell};
 use super::{seen, together};
 use crate::hub::Hub;
@@ -31,6 +32,8 @@ const KEPT_WITHIN: Duration = Duration::from_secs(2);
 /// The first wait after a failure. Each wait is twice as long as the one before.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const RETRY_WITHIN: Duration = Duration::from_secs(5 * 60);
+/// After so many unfamiliar answers, a message is given up. Each may have delivered a copy.
+const UNFAMILIAR_ANSWERS_MAX: u32 = 3;
 /// Older messages are no longer sent.
 const OLD: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -185,20 +188,30 @@ async fn deliver(
     }
 }
 
-/// Sends a message until it is accepted, refused for good, or too old.
+/// Sends a message until it is accepted, refused for good, probably delivered, or too old.
 async fn until_taken(to: &Receiver, notice: &Notice, net: &Net, clock: Clock) {
-    let mut wait = RETRY_AFTER;
+    let (mut wait, mut unfamiliar_answers) = (RETRY_AFTER, 0);
     loop {
         let now = clock.now().wall;
         if now.since(UnixMs(notice.at_ms)) > OLD {
             return tracing::error!(to = to.name, key = notice.key, "a message was not taken for a day: given up");
         }
         let error = match send_once(to, notice, net, now).await {
-            Ok(()) => return,
+            Ok(said) => {
+                if let Some(doubt) = Doubt::tolerated(to.kind, &said) {
+                    tracing::warn!(to = to.name, key = notice.key, %doubt, "a message counts as taken");
+                }
+                return;
+            }
             Err(error) => error,
         };
-        if error.is_final() {
+        if error.is_final(to.kind) {
             return tracing::error!(to = to.name, key = notice.key, %error, "a message was refused");
+        }
+        // A web page or an error says that the message was not delivered, so it does not count here.
+        unfamiliar_answers += u32::from(matches!(error, SendError::Unconfirmed { doubt: Doubt::Foreign(_), .. }));
+        if unfamiliar_answers == UNFAMILIAR_ANSWERS_MAX {
+            return tracing::error!(to = to.name, key = notice.key, %error, "a message was not confirmed: given up");
         }
         if wait == RETRY_AFTER {
             tracing::warn!(to = to.name, key = notice.key, %error, "a message was not taken; it is sent again");
@@ -209,10 +222,10 @@ async fn until_taken(to: &Receiver, notice: &Notice, net: &Net, clock: Clock) {
 }
 
 /// Sends a message once. The receiver counts as broken until it accepts one.
-async fn send_once(to: &Receiver, notice: &Notice, net: &Net, now: UnixMs) -> Result<(), SendError> {
+async fn send_once(to: &Receiver, notice: &Notice, net: &Net, now: UnixMs) -> Result<String, SendError> {
     let sent = tell(to, notice, now).await;
     net.report(sent.as_ref().err().map(ToString::to_string));
-    sent.map(drop)
+    sent
 }
 
 /// A random factor from 0.75 to 1.25, so that not all retries come at once.

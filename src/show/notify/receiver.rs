@@ -15,7 +15,8 @@ use defib_journal::Notice;
 use thiserror::Error;
 
 use super::answer::{Doubt, doubt};
-use super::http::{Address, Post};
+use super::connect::ProxySettings;
+use super::http::{Address, Login, Post};
 use super::{alertmanager, command, discord, heartbeat, http, ntfy, pagerduty, seen, slack, teams, telegram, webhook};
 
 /// Shorter values are ordinary words, not secrets.
@@ -41,12 +42,33 @@ pub enum SendError {
     /// The port of the address is no port.
     #[error("the port of the address in its file is not a number from 1 to 65535")]
     NoPort,
+    /// The password in the address has a character that ends the authority.
+    #[error("its address has no valid port, or its password has `/`, `?` or `#`: write these as %2F, %3F and %23")]
+    UnescapedPassword,
+    /// A request has only one `Authorization` header.
+    #[error("its address has a password, and it has a `token-file`: remove one of them")]
+    PasswordAndToken,
+    /// The address of ntfy's second topic is sent in every message.
+    #[error("its address has a password, which the button would show to every reader: remove it")]
+    PasswordInButton,
+    /// The proxy cannot be reached, or refuses the connection.
+    #[error("the proxy in HTTPS_PROXY made no connection ({0}). To connect directly, add the host to NO_PROXY")]
+    Proxy(String),
+    /// defib cannot use the proxy. This is only a warning.
+    #[error("HTTPS_PROXY is no address such as http://proxy.example:3128, so defib connects directly")]
+    UnsupportedProxy,
     /// The secret cannot be a header's value.
     #[error("the first line of the file that `token-file` names is no token")]
     NoRequest,
-    /// The CAs are missing.
-    #[error("no authorities for https are found: install ca-certificates, or name a PEM file with `ca`")]
+    /// The configured file has no CA.
+    #[error("no authorities for https are found in the file that `ca` names: it must be a PEM file")]
     NoAuthority,
+    /// The system has no CAs.
+    #[error(
+        "no authorities for https are found: install ca-certificates, check SSL_CERT_FILE and SSL_CERT_DIR if they are \
+         set, or name a PEM file with `ca`"
+    )]
+    NoSystemAuthority,
     /// DNS does not find the name.
     #[error("the name in its address is not found: does this host's DNS work?")]
     NoName,
@@ -94,16 +116,20 @@ pub enum SendError {
 fn hint(status: u16) -> &'static str {
     match status {
         300..=399 => ": defib follows no redirect. Write the final address into the file that `url-file` names",
-        401 | 403 => ": is the token right, in the file that `token-file` names or in the address?",
+        401 | 403 => ": is the token or password right, in the file that `token-file` names or in the address?",
         404 => ": is the address right?",
         _ => "",
     }
 }
 
 impl SendError {
-    /// The same message would get the same answer.
-    pub(super) fn is_final(&self) -> bool {
-        matches!(self, SendError::Answered { status: 400 | 413 | 422, .. })
+    /// The same message would get the same answer. Discord also restricts clients that keep using a deleted webhook.
+    pub(super) fn is_final(&self, kind: Kind) -> bool {
+        matches!(
+            (self, kind),
+            (SendError::Answered { status: 400 | 413 | 422, .. }, _)
+                | (SendError::Answered { status: 404, .. }, Kind::Discord)
+        )
     }
 
     /// How long the receiver asks us to wait.
@@ -167,13 +193,14 @@ pub(super) async fn send(to: &Receiver, post: Post) -> Result<String, SendError>
 /// The address of a receiver's second topic, and the request that reads it.
 pub(super) async fn seen_topic(to: &Receiver) -> Result<(Address, Post), SendError> {
     let files = Files::of(to).await?;
+    let authorization = files.authorization(to.kind)?;
     let mut topic = files.seen_url?;
     let server = |url: &str| http::parts(url).map(|(uri, _)| (uri.scheme().cloned(), uri.authority().cloned()));
     let mut request = Post { path: "/json", ..Post::default() };
-    // The token goes only to its own server. A token in the query is the button's, and may only be allowed to write.
-    if let Some(token) = files.token.filter(|_| server(&topic).ok() == server(&files.url).ok()) {
+    // Credentials go only to their own server. A token in the query is the button's, and may only be allowed to write.
+    if let Some(authorization) = authorization.filter(|_| server(&topic).ok() == server(&files.url).ok()) {
         topic.truncate(topic.find('?').unwrap_or(topic.len()));
-        request.headers.push(("authorization", format!("Bearer {token}")));
+        request.headers.push(("authorization", authorization));
     }
     Ok((address(topic, to.ca.clone()).await?, request))
 }
@@ -195,12 +222,21 @@ impl Files {
             let seen_url = read(to.seen_url, "seen-url-file", Use::Text).map(Option::unwrap_or_default);
             Ok(Files {
                 url: read(to.url, "url-file", Use::Text)?.unwrap_or_default(),
-                secret: read(to.secret, "secret-file", Use::Text)?,
+                secret: to.secret.as_deref().map(signing_secret).transpose()?,
                 token: read(to.token, "token-file", Use::Token)?,
-                seen_url: seen_url.and_then(|url| http::parts(&url).map(|_| url)),
+                seen_url: seen_url.and_then(|url| topic_fault(&url).map_or(Ok(url), Err)),
             })
         })
         .await
+    }
+
+    /// The value of the header `Authorization`.
+    fn authorization(&self, kind: Kind) -> Result<Option<String>, SendError> {
+        match (Login::of(&self.url), self.token.as_ref().filter(|_| has_bearer_token(kind))) {
+            (Some(_), Some(_)) => Err(SendError::PasswordAndToken),
+            (Some(login), None) => Ok(Some(format!("Basic {}", login.encoded))),
+            (None, token) => Ok(token.map(|token| format!("Bearer {token}"))),
+        }
     }
 
     /// Sends the requests in order, up to the first one that is not accepted. Returns the last answer.
@@ -212,11 +248,10 @@ impl Files {
             _ => self.url.clone(),
         };
         let address = address(base, to.ca.clone()).await?;
-        // PagerDuty's token is in the body.
-        let bearer = self.token.as_ref().filter(|_| to.kind != Kind::PagerDuty);
+        let authorization = self.authorization(to.kind)?;
         let mut said = String::new();
         for mut post in posts {
-            post.headers.extend(bearer.map(|token| ("authorization", format!("Bearer {token}"))));
+            post.headers.extend(authorization.clone().map(|value| ("authorization", value)));
             let answer = address.post(post).await.map_err(|error| match error {
                 SendError::Answered { status, said, rest } => {
                     SendError::Answered { status, said: self.shown(&said), rest }
@@ -224,7 +259,7 @@ impl Files {
                 error => error,
             })?;
             said = self.shown(&answer);
-            if let Some(doubt) = doubt(to.kind, &answer) {
+            if let Some(doubt) = doubt(to.kind, &answer).filter(|_| Doubt::tolerated(to.kind, &answer).is_none()) {
                 return Err(SendError::Unconfirmed { doubt, said });
             }
         }
@@ -234,10 +269,17 @@ impl Files {
     /// The beginning of an answer, without the secrets that it repeats.
     fn shown(&self, said: &str) -> String {
         let parts = self.url.split(['/', '?', '&', '=']).skip(3);
+        let login = Login::of(&self.url);
+        let parts = login.iter().flat_map(|login| [login.encoded.as_str(), &login.password]).chain(parts);
         let secrets = parts.chain(self.secret.as_deref()).chain(self.token.as_deref());
         let secrets = secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN);
         detail(&secrets.fold(said.to_owned(), |said, secret| said.replace(secret, "…")))
     }
+}
+
+/// PagerDuty's token is in the body.
+fn has_bearer_token(kind: Kind) -> bool {
+    kind != Kind::PagerDuty
 }
 
 async fn address(url: String, ca: Option<PathBuf>) -> Result<Address, SendError> {
@@ -264,10 +306,24 @@ pub fn program_fault(program: &Path) -> Option<SendError> {
     (!found).then(|| SendError::NoProgram(format!("{} is not found, or is not executable", program.display())))
 }
 
-/// What is wrong with an address. Nothing is sent.
+/// What is wrong with the address of a receiver. Nothing is sent.
 #[must_use]
-pub fn address_fault(address: &str) -> Option<SendError> {
-    http::parts(address).err()
+pub fn address_fault(to: &Receiver, address: &str) -> Option<SendError> {
+    let has_both = Login::of(address).is_some() && to.token.is_some() && has_bearer_token(to.kind);
+    http::parts(address).err().or_else(|| has_both.then_some(SendError::PasswordAndToken))
+}
+
+/// What is wrong with the address of ntfy's second topic. Nothing is sent.
+#[must_use]
+pub fn topic_fault(address: &str) -> Option<SendError> {
+    http::parts(address).err().or_else(|| Login::of(address).map(|_| SendError::PasswordInButton))
+}
+
+/// Why the proxy is not used for an address that it is meant for.
+#[must_use]
+pub fn proxy_fault(address: &str) -> Option<SendError> {
+    let (uri, _) = http::parts(address).ok()?;
+    ProxySettings::from_env().is_unsupported_for(&uri).then_some(SendError::UnsupportedProxy)
 }
 
 /// What is wrong with the file of a CA.
@@ -276,13 +332,25 @@ pub fn authority_fault(ca: &Path) -> Option<SendError> {
     http::trust(Some(ca)).err()
 }
 
+/// The secret that signs, as it is written. Any text can be a key, so quotes around it are only worth a warning.
+fn signing_secret(file: &Path) -> Result<String, SendError> {
+    let key = "secret-file";
+    check_available(file, key)?;
+    defib_base::file::line(file).map_err(|error| SendError::File { key, why: error.to_string() })
+}
+
 /// The first line of a file.
 fn line(file: &Path, key: &'static str, used: Use) -> Result<String, SendError> {
+    check_available(file, key)?;
+    secret::read(file, used).map_err(|error| SendError::File { key, why: error.to_string() })
+}
+
+fn check_available(file: &Path, key: &'static str) -> Result<(), SendError> {
     if file.starts_with(CREDENTIALS) {
         let why = "systemd hands it to the service alone. `defib notify test --help` shows the way".to_owned();
         return Err(SendError::File { key, why });
     }
-    secret::read(file, used).map_err(|error| SendError::File { key, why: error.to_string() })
+    Ok(())
 }
 
 #[cfg(test)]

@@ -130,9 +130,42 @@ async fn who_asks_to_be_left_alone_says_for_how_long() {
     let server = Server::tcp(move |stream| answer(busy, stream)).await;
     let told = told(&format!("http://{}", server.address), None).await;
     let rest = Some(Duration::from_secs(7));
-    assert!(
-        matches!(&told, Err(error @ SendError::Answered { rest: asked, .. }) if *asked == rest && !error.is_final())
-    );
+    let error = told.unwrap_err();
+    assert!(matches!(error, SendError::Answered { rest: asked, .. } if asked == rest), "{error:?}");
+    assert!(!error.is_final(Kind::Webhook));
+}
+
+#[tokio::test]
+async fn retry_after_may_be_a_date() {
+    for (response, seconds) in [
+        (
+            "HTTP/1.1 503 x\r\ndate: Sun, 06 Nov 1994 08:49:37 GMT\r\n\
+             retry-after: Sun, 06 Nov 1994 08:51:07 GMT\r\n\r\n",
+            90,
+        ),
+        ("HTTP/1.1 429 x\r\nretry-after: Fri, 31 Dec 2100 23:59:59 GMT\r\n\r\n", REST_MAX.as_secs()),
+        ("HTTP/1.1 429 x\r\nretry-after: Sun, 06 Nov 1994 08:51:07 GMT\r\n\r\n", 0),
+    ] {
+        let server = Server::tcp(move |stream| answer(Manner::Says(response), stream)).await;
+        let error = told(&format!("http://{}", server.address), None).await.unwrap_err();
+        assert_eq!(error.rest(), Duration::from_secs(seconds), "{response}");
+    }
+}
+
+#[test]
+fn status_404_is_final_only_at_discord() {
+    let error = SendError::Answered { status: 404, said: String::new(), rest: None };
+    assert_eq!([Kind::Discord, Kind::Webhook].map(|kind| error.is_final(kind)), [true, false]);
+}
+
+#[test]
+fn a_login_is_taken_only_from_the_authority() {
+    let password = |address: &str| Login::of(address).map(|login| login.password);
+    assert_eq!(password("https://kim:p@ss:wört%21@[::1]:8443/t").as_deref(), Some("p@ss:wört!"));
+    assert_eq!(password("https://a.example/kim:x@b?c=@"), None);
+    let (uri, port) = http::parts("https://kim:p@ss@[::1]:8443/t@u").unwrap();
+    assert_eq!((uri.to_string().as_str(), port), ("https://[::1]:8443/t@u", 8_443));
+    assert!(matches!(http::parts("https://kim:ab/cd@a.example"), Err(SendError::UnescapedPassword)));
 }
 
 #[tokio::test]
@@ -148,7 +181,7 @@ async fn a_certificate_must_come_from_whom_we_trust() {
 
 #[tokio::test]
 async fn what_is_no_address_is_not_shown() {
-    for address in ["ftp://ntfy.example", "http://kim:secret@ntfy.example", "ntfy.example", "", "http://"] {
+    for address in ["ftp://ntfy.example", "http://kim:secret@", "ntfy.example", "", "http://"] {
         let error = told(address, None).await.unwrap_err();
         assert!(matches!(error, SendError::NoAddress), "{address}: {error:?}");
     }
@@ -159,7 +192,7 @@ async fn what_is_no_address_is_not_shown() {
 #[tokio::test]
 async fn a_port_that_is_none_is_not_replaced_by_the_usual_one() {
     for port in ["180800", "0", "80a"] {
-        let error = address_fault(&format!("http://127.0.0.1:{port}/topic"));
+        let error = address_fault(&Receiver::default(), &format!("http://127.0.0.1:{port}/topic"));
         assert!(matches!(error, Some(SendError::NoPort | SendError::NoAddress)), "{port}: {error:?}");
     }
     let port = |address: &str| http::parts(address).unwrap().1;

@@ -1,0 +1,218 @@
+//! Opens the TCP connection to a receiver: directly, or through the proxy that `HTTPS_PROXY` names.
+//!
+//! Only receivers use the proxy. Probes must see a cluster directly, and have shorter time limits, meant for a LAN.
+
+use std::future::ready;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use defib_base::shown::causes;
+use defib_clusters::client::Trouble;
+use defib_clusters::client::failure::trouble_of_io;
+use defib_clusters::client::named::addresses;
+use defib_engine::observation::{Failure, Stage};
+use hyper::Uri;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tower::{ServiceExt, service_fn};
+
+use super::SendError;
+
+/// The time limit for a connection. It allows for several lost packets.
+const CONNECT_WITHIN: Duration = Duration::from_secs(8);
+/// The next address of a name is tried after this time, while earlier attempts go on (RFC 8305).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// The time limit for a lookup after the proxy has failed. Behind a proxy, DNS may not answer.
+const LOCAL_LOOKUP_WITHIN: Duration = Duration::from_secs(1);
+
+/// The values of `HTTPS_PROXY` and `NO_PROXY`.
+#[derive(Default)]
+pub(super) struct ProxySettings {
+    https_proxy: String,
+    no_proxy: String,
+}
+
+impl ProxySettings {
+    pub(super) fn from_env() -> ProxySettings {
+        let variable = |name: &str| {
+            let values = [name.to_owned(), name.to_ascii_lowercase()].map(|name| std::env::var(name).ok());
+            values.into_iter().flatten().find(|value| !value.is_empty()).unwrap_or_default()
+        };
+        ProxySettings { https_proxy: variable("HTTPS_PROXY"), no_proxy: variable("NO_PROXY") }
+    }
+
+    /// The proxy for this address. `None`: the connection is direct.
+    pub(super) fn proxy_for(&self, target: &Uri) -> Option<Intercept> {
+        self.is_meant_for(target).then(|| intercept(&self.https_proxy, "", target)).flatten()
+    }
+
+    /// Whether this address should be reached through a proxy that defib cannot use, such as a SOCKS proxy.
+    pub(super) fn is_unsupported_for(&self, target: &Uri) -> bool {
+        self.is_meant_for(target) && self.proxy_for(target).is_none()
+    }
+
+    fn is_meant_for(&self, target: &Uri) -> bool {
+        let host = host_of(target);
+        let is_local = host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_loopback);
+        // `Matcher` applies `*` only to names, and does not tell an exempt host from a proxy that it cannot parse.
+        let is_exempt = self.no_proxy.split(',').any(|entry| entry.trim() == "*")
+            || intercept("http://proxy", &self.no_proxy, target).is_none();
+        !(self.https_proxy.is_empty() || is_local || is_exempt)
+    }
+}
+
+fn intercept(https_proxy: &str, no_proxy: &str, target: &Uri) -> Option<Intercept> {
+    let proxy = Matcher::builder().https(https_proxy).no(no_proxy).build().intercept(target);
+    proxy.filter(|proxy| proxy.uri().scheme_str() == Some("http"))
+}
+
+fn is_loopback(address: IpAddr) -> bool {
+    address.to_canonical().is_loopback() || address.is_unspecified()
+}
+
+/// The host without the brackets of an IPv6 address.
+pub(super) fn host_of(uri: &Uri) -> &str {
+    uri.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+/// Connects to `target`, whose port is `port`.
+pub(super) async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) -> Result<TcpStream, SendError> {
+    let lookup = addresses(host_of(target), port);
+    let found = match proxy {
+        None => lookup.await.map_err(|_| SendError::NoName)?,
+        Some(proxy) => match tunnel(proxy, target).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => {
+                // No proxy can reach a name that stands for this host's loopback.
+                let found = timeout(LOCAL_LOOKUP_WITHIN, lookup).await.ok().and_then(Result::ok);
+                found.filter(|found| found.iter().all(|address| is_loopback(address.ip()))).ok_or(error)?
+            }
+        },
+    };
+    Ok(dial(found).await?)
+}
+
+/// Asks the proxy for a connection with `CONNECT`. The proxy looks up the target's name.
+async fn tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendError> {
+    let found = addresses(host_of(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
+    let found = found.map_err(|_| SendError::Proxy("its name is not found".to_owned()))?;
+    let mut stream = Some(dial(found).await.map_err(|trouble| SendError::Proxy(trouble.to_string()))?);
+    let connector =
+        service_fn(move |_| ready(stream.take().map(TokioIo::new).ok_or(io::Error::from(ErrorKind::NotConnected))));
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), connector);
+    if let Some(credentials) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(credentials.clone());
+    }
+    // hyper-util does not export the type of this error.
+    tunnel.oneshot(target.clone()).await.map(TokioIo::into_inner).map_err(|error| SendError::Proxy(causes(&error)))
+}
+
+/// Connects to the address that answers first.
+async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, Trouble> {
+    let mut attempts = JoinSet::new();
+    for (index, address) in (0..).zip(addresses) {
+        attempts.spawn(async move {
+            sleep(ATTEMPT_DELAY * index).await;
+            TcpStream::connect(address).await
+        });
+    }
+    let first = async {
+        let mut last = Trouble::from(Failure::Unreachable);
+        while let Some(Ok(attempt)) = attempts.join_next().await {
+            match attempt {
+                Ok(stream) => {
+                    // Without this option, a request only takes longer.
+                    let _ = stream.set_nodelay(true);
+                    return Ok(stream);
+                }
+                Err(error) => last = trouble_of_io(&error, Stage::Connect),
+            }
+        }
+        Err(last)
+    };
+    timeout(CONNECT_WITHIN, first).await.unwrap_or_else(|_| Err(Failure::Timeout(Stage::Connect).into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+    use crate::testing::Server;
+
+    fn settings(https_proxy: &str, no_proxy: &str) -> ProxySettings {
+        ProxySettings { https_proxy: https_proxy.to_owned(), no_proxy: no_proxy.to_owned() }
+    }
+
+    #[test]
+    fn the_proxy_is_for_https_except_the_loopback_and_no_proxy() {
+        for (target, no_proxy, expected) in [
+            ("https://ntfy.example/topic", "", true),
+            ("https://192.0.2.1", "example,198.51.100.0/24", true),
+            ("http://ntfy.example", "", false),
+            ("https://ntfy.example", "other, .example", false),
+            ("https://192.0.2.1:9093", "192.0.2.0/24", false),
+            ("https://192.0.2.1", "*", false),
+            ("https://127.0.0.2", "", false),
+            ("https://[::1]:8443", "", false),
+            ("https://LOCALHOST", "", false),
+        ] {
+            let (settings, uri) = (settings("proxy.example:3128", no_proxy), target.parse().unwrap());
+            assert_eq!(settings.proxy_for(&uri).is_some(), expected, "{target} with {no_proxy}");
+            assert!(!settings.is_unsupported_for(&uri), "{target} with {no_proxy}");
+        }
+        let uri = "https://ntfy.example".parse().unwrap();
+        for proxy in ["socks5://proxy.example", "https://proxy.example", "not an address"] {
+            assert!(settings(proxy, "").proxy_for(&uri).is_none() && settings(proxy, "").is_unsupported_for(&uri));
+        }
+        assert!(!ProxySettings::default().is_unsupported_for(&uri));
+    }
+
+    #[tokio::test]
+    async fn a_refusal_of_the_proxy_is_named_and_a_name_of_the_loopback_is_still_reached() {
+        let server = Server::tcp(|mut stream| async move {
+            let _ = stream.read(&mut [0; 4_096]).await;
+            let _ = stream.write_all(b"HTTP/1.1 407 Who\r\n\r\n").await;
+        });
+        let (server, receiver) = (server.await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let port = receiver.local_addr().unwrap().port();
+        // The resolver reads this as 127.0.0.1, without DNS.
+        let target = format!("https://127.1:{port}").parse().unwrap();
+        let proxy = settings(&format!("http://kim:s3cret@{}", server.address), "").proxy_for(&target).unwrap();
+        let error = tunnel(&proxy, &target).await.unwrap_err().to_string();
+        assert!(error.contains("HTTPS_PROXY") && error.contains("authorization required"), "{error}");
+        assert!(!error.contains("s3cret"), "{error}");
+        assert_eq!(connect(&target, port, Some(&proxy)).await.unwrap().peer_addr().unwrap().port(), port);
+    }
+
+    /// A listener with a full queue, which drops further attempts to connect, and the connection that fills it.
+    async fn congested() -> (TcpListener, TcpStream) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = socket.listen(0).unwrap();
+        let queued = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        (listener, queued)
+    }
+
+    #[tokio::test]
+    async fn a_connection_may_take_longer_than_in_a_lan() {
+        let (listener, _queued) = congested().await;
+        let mut dialing = std::pin::pin!(dial(vec![listener.local_addr().unwrap()]));
+        assert!(timeout(Duration::from_millis(1_700), &mut dialing).await.is_err(), "it is still trying");
+        listener.accept().await.unwrap();
+        dialing.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn addresses_that_do_not_answer_do_not_use_up_the_time_limit() {
+        let ((silent, _queued), open) = (congested().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (silent, open) = (silent.local_addr().unwrap(), open.local_addr().unwrap());
+        assert_eq!(dial(vec![silent, silent, open]).await.unwrap().peer_addr().unwrap(), open);
+    }
+}
