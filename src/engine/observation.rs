@@ -148,7 +148,7 @@ impl Seen {
     #[must_use]
     pub fn answered(&self) -> bool {
         match self {
-            Seen::Healthy(_) | Seen::Unknown(Why::Unauthorized(_) | Why::NoCredential) => true,
+            Seen::Healthy(_) | Seen::Unknown(Why::Unauthorized(_) | Why::NoCredential | Why::Unreadable(_)) => true,
             Seen::Unhealthy(failure) => failure.proves_machine(),
             Seen::Unknown(Why::OwnSide(_)) => false,
         }
@@ -164,6 +164,8 @@ pub enum Why {
     OwnSide(String),
     /// The target accepts connections, and defib has no credential to ask more.
     NoCredential,
+    /// The target answered, but stores the data where or how defib cannot read it. This counts as not configured.
+    Unreadable(String),
 }
 
 impl fmt::Display for Why {
@@ -172,6 +174,7 @@ impl fmt::Display for Why {
             Why::Unauthorized(detail) => write!(f, "defib's credential was refused: {detail}"),
             Why::OwnSide(detail) => write!(f, "on defib's side: {detail}"),
             Why::NoCredential => f.write_str("it takes connections; no credential is configured to ask it"),
+            Why::Unreadable(detail) => f.write_str(detail),
         }
     }
 }

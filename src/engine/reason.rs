@@ -61,7 +61,7 @@ impl UnknownReason {
     #[must_use]
     pub fn not_asked(&self) -> Option<ProbeKind> {
         match self {
-            UnknownReason::NotAsked(probe) => Some(*probe),
+            UnknownReason::NotAsked(probe) | UnknownReason::OurSide { probe, why: Why::Unreadable(_) } => Some(*probe),
             UnknownReason::Of(_, why) => why.not_asked(),
             _ => None,
         }
@@ -311,6 +311,9 @@ mod tests {
     fn a_decision_reads_the_variant_and_not_the_words() {
         let node = "cp1".to_owned();
         assert_eq!(UnknownReason::NotAsked(ProbeKind::Vip).of(&node).not_asked(), Some(ProbeKind::Vip));
+        let our_side = |why| UnknownReason::OurSide { probe: ProbeKind::EtcdLeaders, why }.not_asked();
+        assert_eq!(our_side(Why::Unreadable(String::new())), Some(ProbeKind::EtcdLeaders));
+        assert_eq!(our_side(Why::OwnSide(String::new())), None);
         assert_eq!(UnknownReason::from(reason!("it was not asked")).of(&node).not_asked(), None);
     }
 }

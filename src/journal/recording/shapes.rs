@@ -37,7 +37,7 @@ variants! {
     Target { Node(cluster, node), Vip(cluster), Own(cluster), Canary(address) }
     Path { Direct, Vip, LoadBalancer(port), Talos, Hypervisor, Own, Outside, Watch }
     Seen { Healthy(facts), Unhealthy(failure), Unknown(why) }
-    Why { Unauthorized(detail), OwnSide(detail), NoCredential }
+    Why { Unauthorized(detail), OwnSide(detail), NoCredential, Unreadable(detail) }
     Stage { Connect, Handshake, Response }
     Failure {
         Refused, Reset, Unreachable, Timeout(stage), Tls { fault, detail }, Status { code, detail }, TooLarge,

@@ -129,7 +129,7 @@ fn level(finding: &Open) -> Option<Level> {
 
 /// The probe that is not configured, if that is the reason.
 pub(super) fn not_asked(unknown: &Unknown) -> Option<&str> {
-    if let NotKnown::NotAsked { probe } = unknown.reason.bare() { Some(probe) } else { None }
+    if let NotKnown::NotAsked { probe, .. } = unknown.reason.bare() { Some(probe) } else { None }
 }
 
 /// A finding's name without the prefix that its layer already shows.

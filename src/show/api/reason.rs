@@ -20,6 +20,9 @@ pub enum NotKnown {
     NotAsked {
         /// The probe that would answer this.
         probe: String,
+        /// The cause, if it is not a missing key in the configuration.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        text: Option<String>,
     },
     /// The probe has no answer yet.
     NotSeen {
@@ -99,7 +102,10 @@ impl From<&UnknownReason> for NotKnown {
     fn from(why: &UnknownReason) -> NotKnown {
         let name = |probe: &ProbeKind| probe.name().to_owned();
         match why {
-            UnknownReason::NotAsked(probe) => NotKnown::NotAsked { probe: name(probe) },
+            UnknownReason::NotAsked(probe) => NotKnown::NotAsked { probe: name(probe), text: None },
+            UnknownReason::OurSide { probe, why: cause } if why.not_asked().is_some() => {
+                NotKnown::NotAsked { probe: name(probe), text: Some(cause.to_string()) }
+            }
             UnknownReason::NotSeen(probe) => NotKnown::NotSeen { probe: name(probe) },
             UnknownReason::Stale { probe, age } => {
                 NotKnown::Stale { probe: name(probe), age_ms: ms(*age), limit_ms: ms(probe.max_age()) }

@@ -438,7 +438,7 @@ fn not_looked_at(report: &Check, page: &mut Page) {
 /// The reason why a condition is unknown, without the probe: a target that does not answer fails every probe alike.
 fn common_reason(one: &Unknown) -> &str {
     match one.reason.bare() {
-        NotKnown::NotAsked { .. } => "defib.yaml gives no credential for them",
+        NotKnown::NotAsked { text, .. } => text.as_deref().unwrap_or("defib.yaml gives no credential for them"),
         // A fault on defib's side is the same for every probe.
         NotKnown::OurSide { text, .. } => text,
         // An older daemon sends no words.

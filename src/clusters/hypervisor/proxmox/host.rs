@@ -196,11 +196,9 @@ fn is_peers_word(failure: &Failure) -> bool {
 /// Whether Proxmox would accept an order about this machine.
 fn obeys(rights: Option<&Allowed>, id: u64) -> Obeys {
     match rights {
-        None | Some((_, Some(Err(Trouble::Failed(_) | Trouble::Unknown(Why::OwnSide(_) | Why::NoCredential))))) => {
-            Obeys::Yes
-        }
         Some((_, None)) => Obeys::NoToken,
         Some((_, Some(Err(Trouble::Unknown(Why::Unauthorized(said)))))) => Obeys::Refuses(said.clone()),
+        None | Some((_, Some(Err(_)))) => Obeys::Yes,
         Some((_, Some(Ok(act)))) => {
             let (needed, path) = ("VM.PowerMgmt", format!("/vms/{id}"));
             match (act.has(needed, &path), act.has("VM.Config.CPU", &path)) {

@@ -60,6 +60,6 @@ fn trouble(view: &View<'_>, node: &NodeName) -> Option<String> {
         Seen::Unhealthy(Failure::Tls { detail, .. }) => Some(format!("defib does not trust Proxmox: {detail}")),
         Seen::Unknown(Why::Unauthorized(said)) => Some(format!("Proxmox refuses the token that watches: {said}")),
         Seen::Unknown(Why::OwnSide(text)) => Some(text.clone()),
-        Seen::Healthy(_) | Seen::Unhealthy(_) | Seen::Unknown(Why::NoCredential) => None,
+        Seen::Healthy(_) | Seen::Unhealthy(_) | Seen::Unknown(Why::NoCredential | Why::Unreadable(_)) => None,
     }
 }
