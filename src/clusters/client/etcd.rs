@@ -9,9 +9,11 @@ mod leaders;
 mod leases;
 mod machines;
 mod object;
+mod registry;
 pub mod workloads;
 
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -57,6 +59,8 @@ pub struct Member {
     held: Held<Arc<Client>>,
     leases: Mutex<leases::Leases>,
     leaders: Mutex<leaders::Seen>,
+    /// Kubernetes' keys were found below the default prefix.
+    has_registry: AtomicBool,
 }
 
 impl Member {
@@ -64,7 +68,8 @@ impl Member {
     #[must_use]
     pub fn new(credential: Arc<Kept>, address: SocketAddr) -> Member {
         let held = Held::speaking(address, |channel| Box::pin(client(channel)));
-        Member { credential, held, leases: Mutex::default(), leaders: Mutex::default() }
+        let has_registry = AtomicBool::new(false);
+        Member { credential, held, leases: Mutex::default(), leaders: Mutex::default(), has_registry }
     }
 
     /// Calls this when the held connection ends by itself.

@@ -92,6 +92,7 @@ impl Member {
     /// # Errors
     /// [`Trouble`]; then nothing of this look is remembered.
     pub async fn leaders(&self, deadline: Duration) -> Result<Leaders, Trouble> {
+        let began = Instant::now();
         let read = self.ask(deadline, |client| async move {
             let options = GetOptions::new().with_range(END).with_limit(LEASES_MAX);
             let options = options.with_sort(SortTarget::Key, SortOrder::Descend);
@@ -107,6 +108,7 @@ impl Member {
             Ok(answer.kvs().iter().filter_map(lease).collect::<Vec<_>>())
         });
         let read = read.await?;
+        self.confirm_registry(!read.is_empty(), deadline.saturating_sub(began.elapsed())).await?;
         let mut seen = self.leaders.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(seen.see(&read, Instant::now()))
     }

@@ -82,6 +82,7 @@ impl Member {
                 break;
             }
         }
+        self.confirm_registry(!listed.is_empty(), deadline.saturating_sub(began.elapsed())).await?;
         listed.truncate(NODES_MAX);
         let mut leases = self.leases.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(leases.see(listed, Instant::now()))

@@ -2,8 +2,9 @@
 //!
 //! Any etcd member gives it without a quorum, also for a dead node. A kubelet writes it again at each start.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use defib_engine::observation::Why;
 use etcd_client::GetOptions;
 use prost::Message;
 
@@ -12,6 +13,8 @@ use crate::client::nodes;
 
 /// Where Kubernetes keeps its nodes.
 const PREFIX: &str = "/registry/minions/";
+const UNREADABLE: &str =
+    "the Node objects in etcd are encrypted or not protobuf, so defib needs the role to list nodes";
 
 // `k8s.io/api/core/v1`.
 
@@ -65,9 +68,9 @@ impl Member {
     /// A node with that UUID, which may be empty. None if Kubernetes does not know the node.
     ///
     /// # Errors
-    /// [`Trouble`].
+    /// [`Trouble`], also if the object is encrypted.
     pub async fn node(&self, node: &str, deadline: Duration) -> Result<Option<(nodes::Node, String)>, Trouble> {
-        let key = format!("{PREFIX}{node}");
+        let (key, began) = (format!("{PREFIX}{node}"), Instant::now());
         let answer = self.ask(deadline, |client| {
             let key = key.clone();
             async move {
@@ -76,7 +79,12 @@ impl Member {
                 Ok(answer.kvs().first().map(|one| one.value().to_vec()))
             }
         });
-        Ok(answer.await?.and_then(|object| read(&object)))
+        let value = answer.await?;
+        self.confirm_registry(value.is_some(), deadline.saturating_sub(began.elapsed())).await?;
+        if value.as_ref().is_some_and(|value| !object::is_protobuf(value)) {
+            return Err(Trouble::Unknown(Why::Unreadable(UNREADABLE.to_owned())));
+        }
+        Ok(value.and_then(|object| read(&object)))
     }
 }
 

@@ -14,6 +14,11 @@ struct Kept {
     raw: Vec<u8>,
 }
 
+/// Whether a value is stored as protobuf. Otherwise it is encrypted, or JSON.
+pub(super) fn is_protobuf(value: &[u8]) -> bool {
+    value.starts_with(MAGIC)
+}
+
 /// The object in a value from etcd. None if it is stored as JSON, or is something else.
 pub(super) fn read<T: Message + Default>(value: &[u8]) -> Option<T> {
     let kept = Kept::decode(value.strip_prefix(MAGIC)?).ok()?;

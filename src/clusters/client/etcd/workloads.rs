@@ -12,7 +12,7 @@ use defib_engine::observation::{Why, Workloads};
 use etcd_client::GetOptions;
 use tokio::sync::Mutex;
 
-use super::{Member, status_of};
+use super::{Member, registry, status_of};
 use crate::client::{Trouble, detail};
 
 /// Each kind, and the folder of its keys, in the order in which they are named. Helm keeps each revision of a release
@@ -88,7 +88,7 @@ impl Inventory {
         let none = || Trouble::Unknown(Why::OwnSide("the cluster has no node".to_owned()));
         let member = self.members.get(*asked).ok_or_else(none)?;
         let (mut new, mut trouble) = (Vec::new(), None);
-        for (kind, known) in KINDS.into_iter().zip(kinds) {
+        for (kind, known) in KINDS.into_iter().zip(&mut *kinds) {
             match member.created(kind, known, now, until).await {
                 Ok(found) => new.extend(found),
                 Err(failed) => {
@@ -100,6 +100,9 @@ impl Inventory {
         // What was found before a failure is not found again.
         if let Some(trouble) = trouble.filter(|_| new.is_empty()) {
             return Err(trouble);
+        }
+        if kinds.iter().flatten().all(|kind| kind.counted.0 == 0) {
+            return Err(registry::missing());
         }
         Ok(Workloads {
             within: new.iter().map(|(_, since)| now.saturating_duration_since(*since)).max().unwrap_or_default(),

@@ -1,4 +1,5 @@
-//! The reading of workloads against a simulated etcd that answers `Range`, and refuses to send a value.
+//! The reading of workloads against a simulated etcd that answers `Range`, and refuses to send a value unless the test
+//! has set one.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -54,6 +55,8 @@ struct Key {
     key: Vec<u8>,
     #[prost(int64, tag = "2")]
     created: i64,
+    #[prost(bytes = "vec", tag = "5")]
+    value: Vec<u8>,
 }
 
 #[derive(Default)]
@@ -62,6 +65,9 @@ struct Store {
     revision: i64,
     pages: usize,
     refuses_pages: bool,
+    /// The value of every key.
+    value: Option<Vec<u8>>,
+    counts: usize,
 }
 
 impl Store {
@@ -71,12 +77,18 @@ impl Store {
     }
 
     fn range(&mut self, asked: &Range) -> Option<Ranged> {
-        let all = || self.keys.range(asked.key.clone()..asked.end.clone());
-        let page = all().take(usize::try_from(asked.limit).unwrap());
-        let kvs: Vec<Key> = page.map(|(key, created)| Key { key: key.clone(), created: *created }).collect();
+        let single = asked.end.is_empty();
+        let end = if single { [&asked.key[..], &[0]].concat() } else { asked.end.clone() };
+        let all = || self.keys.range(asked.key.clone()..end.clone());
+        let page = all().take(if single { 1 } else { usize::try_from(asked.limit).unwrap() });
+        let value = self.value.clone().unwrap_or_default();
+        let kvs = page.map(|(key, created)| Key { key: key.clone(), created: *created, value: value.clone() });
+        let kvs: Vec<Key> = kvs.collect();
         let (header, count) = (Some(Header { revision: self.revision }), all().count() as u64);
         self.pages += usize::from(!asked.count_only);
-        let allowed = asked.count_only || asked.keys_only && asked.limit > 0 && !self.refuses_pages;
+        self.counts += usize::from(asked.count_only);
+        let is_page = asked.keys_only && asked.limit > 0;
+        let allowed = asked.count_only || is_page && !self.refuses_pages || self.value.is_some();
         allowed.then_some(Ranged { header, more: count > asked.limit, kvs, count })
     }
 }
@@ -103,6 +115,7 @@ impl Stage {
     async fn new(dead: usize) -> Stage {
         let (authority, folder) = (Authority::new(), tempfile::tempdir().unwrap());
         let store = Arc::<std::sync::Mutex<Store>>::default();
+        store.lock().unwrap().put("namespaces/default");
         let shared = Arc::clone(&store);
         let server = Server::tls(authority.server(LOOPBACK, 2100), move |stream| {
             let store = Arc::clone(&shared);
@@ -197,4 +210,36 @@ async fn the_next_member_a_restored_etcd_and_a_huge_one_begin_anew() {
     stage.store().put("namespaces/a");
     (0..=KEYS_MAX).for_each(|number| stage.store().put(&format!("secrets/a/{number}")));
     assert_eq!((stage.look(3).await.unwrap(), stage.store().pages), (new("namespace a", 0, 1), 1));
+}
+
+const WITHIN: Duration = Duration::from_secs(20);
+
+#[tokio::test]
+async fn another_prefix_is_unreadable_and_an_empty_etcd_only_until_its_first_namespace() {
+    let stage = Stage::new(0).await;
+    let member = &stage.inventory.members[0];
+    stage.store().keys = BTreeMap::from([(b"/other/namespaces/default".to_vec(), 1)]);
+    stage.store().value = Some(Vec::new());
+    let errors = async |minute| {
+        let (leases, leaders) = (member.node_leases(WITHIN).await, member.leaders(WITHIN).await);
+        [leases.err(), leaders.err(), member.node("w1", WITHIN).await.err(), stage.look(minute).await.err()]
+    };
+    assert_eq!(errors(0).await, [(); 4].map(|()| Some(registry::missing())));
+    assert_eq!(member.renewals(WITHIN), None);
+    stage.store().put("namespaces/default");
+    assert_eq!(errors(1).await, [None, None, None, None]);
+    stage.store().counts = 0;
+    errors(2).await;
+    assert_eq!(stage.store().counts, KINDS.len(), "the prefix is not checked again");
+}
+
+#[tokio::test]
+async fn an_encrypted_node_is_unreadable_and_not_absent() {
+    let stage = Stage::new(0).await;
+    let member = &stage.inventory.members[0];
+    stage.store().put("minions/w1");
+    stage.store().value = Some(b"k8s:enc:aescbc:v1:key1:".to_vec());
+    let answer = member.node("w1", WITHIN).await;
+    assert!(matches!(&answer, Err(Trouble::Unknown(Why::Unreadable(why))) if why.contains("encrypted")), "{answer:?}");
+    assert_eq!(member.node("w2", WITHIN).await, Ok(None));
 }

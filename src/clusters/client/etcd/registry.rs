@@ -1,0 +1,37 @@
+//! Whether Kubernetes keeps its keys below `/registry`, the default of the API server's `--etcd-prefix`.
+//!
+//! With another prefix every range is empty, which must not be taken for "nothing is wrong". Every cluster has
+//! namespaces, so an empty answer is confirmed by counting them. After the first key below the prefix, that stops.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use defib_engine::observation::Why;
+use etcd_client::GetOptions;
+
+use super::{Member, Trouble, status_of};
+
+const NAMESPACES: &str = "/registry/namespaces/";
+
+/// The error for an etcd without keys below the prefix.
+pub(super) fn missing() -> Trouble {
+    let text = "etcd has no keys below /registry: the cluster is new, or its API servers have another --etcd-prefix";
+    Trouble::Unknown(Why::Unreadable(text.to_owned()))
+}
+
+impl Member {
+    /// Confirms that a read below the prefix is meaningful. `found`: that read returned a key.
+    pub(super) async fn confirm_registry(&self, found: bool, deadline: Duration) -> Result<(), Trouble> {
+        if !found && !self.has_registry.load(Ordering::Relaxed) {
+            let namespaces = self.ask(deadline, |client| async move {
+                let options = GetOptions::new().with_prefix().with_count_only().with_serializable();
+                Ok(client.kv_client().get(NAMESPACES, Some(options)).await.map_err(status_of)?.count())
+            });
+            if namespaces.await? == 0 {
+                return Err(missing());
+            }
+        }
+        self.has_registry.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+}
