@@ -79,6 +79,8 @@ struct Known {
     failed: Option<Failure>,
     /// Where the search for a control plane begins.
     turn: usize,
+    /// Why the last Node object in etcd could not be read.
+    unreadable: Option<Why>,
 }
 
 impl Workers {
@@ -156,6 +158,10 @@ impl Workers {
         }
         tokio::join!(self.visit(plane, now, began + deadline), self.look_beneath(now, began + deadline));
         let known = self.known();
+        // Without a Node object or the node list, a cordoned worker cannot be told from a lost worker.
+        if let Some(why) = known.unreadable.clone().filter(|_| !known.roll.has_list) {
+            return Seen::Unknown(why);
+        }
         let facts = known.roll.facts(now);
         if facts.all.is_none() && known.is_list_too_large {
             return Seen::Unhealthy(Failure::TooLarge);
@@ -207,7 +213,13 @@ impl Workers {
         };
         for name in names.iter().take(DESCRIBED_AT_ONCE) {
             let left = until.saturating_duration_since(awake::Instant::now());
-            let Ok(described) = member.node(name, left).await else { return };
+            let described = member.node(name, left).await;
+            match &described {
+                Ok(_) => self.known().unreadable = None,
+                Err(Trouble::Unknown(why @ Why::Unreadable(_))) => self.known().unreadable = Some(why.clone()),
+                Err(_) => {}
+            }
+            let Ok(described) = described else { return };
             let (node, uuid) = described.unwrap_or_default();
             if let Some(entry) = self.known().roll.entry(name) {
                 (entry.node, entry.uuid) = (Some((now, node)), Some(uuid));

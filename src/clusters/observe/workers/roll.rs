@@ -24,7 +24,7 @@ pub(super) struct Roll {
     own: Vec<(String, IpAddr)>,
     nodes: BTreeMap<String, Entry>,
     has_leases: bool,
-    has_list: bool,
+    pub(super) has_list: bool,
     /// When the leases last said nothing about a single node: most had stopped, or they could not be read.
     blind: Option<Instant>,
 }
