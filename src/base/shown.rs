@@ -26,6 +26,13 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// Replaces backticks with apostrophes. In defib's own text, backticks mark commands and are rendered as code. So text
+/// from a cluster passes here before it becomes part of an observation.
+#[must_use]
+pub fn without_backticks(text: &str) -> String {
+    text.replace('`', "'")
+}
+
 /// An error with its causes on one line, each once.
 #[must_use]
 pub fn causes(error: &dyn std::error::Error) -> String {

@@ -6,12 +6,13 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use defib_base::shown::without_backticks;
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 /// The limit of a list: 10,000 guests, with their hosts, storages and networks.
 pub(super) const ROWS_MAX: usize = 32_768;
 
-/// A text. A number becomes text.
+/// A text, without backticks. A number becomes text.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Text(pub(super) Option<String>);
 
@@ -120,7 +121,7 @@ impl<'de> Deserialize<'de> for Text {
             Scalar::Nothing => None,
             Scalar::Whole(number) => Some(number.to_string()),
             Scalar::Number(number) => Some(number.to_string()),
-            Scalar::Text(text) => Some(text),
+            Scalar::Text(text) => Some(without_backticks(&text)),
         }))
     }
 }
@@ -252,5 +253,10 @@ mod tests {
         assert_eq!((counted(&list(ROWS_MAX)).unwrap(), counted("null").unwrap()), (ROWS_MAX, 0));
         let more = counted(&list(ROWS_MAX + 1)).unwrap_err().to_string();
         assert!(more.starts_with("more than 32768 rows"), "{more}");
+    }
+
+    #[test]
+    fn a_text_has_no_backticks() {
+        assert_eq!(read::<Text>("\"`qm destroy 101`\"").0.as_deref(), Some("'qm destroy 101'"));
     }
 }
