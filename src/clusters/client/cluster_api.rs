@@ -82,7 +82,8 @@ impl Management {
             }
         };
         let (_, read) = state.last.insert(last);
-        read.as_ref().map(|(cluster, machines)| objects::marks(cluster, machines, node)).map_err(Clone::clone)
+        let now = time::SystemTime::now();
+        read.as_ref().map(|(cluster, machines)| objects::marks(cluster, machines, node, now)).map_err(Clone::clone)
     }
 
     async fn read(&self, state: &mut State, until: Instant) -> Objects {

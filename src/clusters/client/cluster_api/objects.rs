@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
 
 use defib_engine::observation::{ClusterApi, Replaced};
 use serde::Deserialize;
@@ -14,6 +15,11 @@ use serde::de::IgnoredAny;
 const PAUSED: &str = "cluster.x-k8s.io/paused";
 const DELETE: &str = "cluster.x-k8s.io/delete-machine";
 const REMEDIATE: &str = "cluster.x-k8s.io/remediate-machine";
+
+/// A MachineHealthCheck sets one of these conditions to false when it requests a remediation.
+const REMEDIATED: [&str; 2] = ["OwnerRemediated", "ExternallyRemediated"];
+/// A request that no deletion follows within this time is ignored. Talos's provider neither acts on it nor clears it.
+const REMEDIATION_WITHIN: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Cluster {
@@ -75,9 +81,20 @@ struct Address {
 }
 
 #[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Condition {
     r#type: String,
     status: String,
+    reason: Option<String>,
+    last_transition_time: Option<String>,
+}
+
+impl Condition {
+    /// Whether it changed within [`REMEDIATION_WITHIN`]. A time that is missing or in the future counts as recent.
+    fn is_recent(&self, now: SystemTime) -> bool {
+        let changed = self.last_transition_time.as_deref().and_then(|time| humantime::parse_rfc3339(time).ok());
+        changed.and_then(|changed| now.duration_since(changed).ok()).is_none_or(|age| age < REMEDIATION_WITHIN)
+    }
 }
 
 impl Machine {
@@ -93,14 +110,27 @@ impl Machine {
         self.metadata.annotations.contains_key(annotation)
     }
 
-    fn says(&self, condition: &str, status: &str) -> bool {
-        let mut all = self.status.conditions.iter().chain(&self.status.v1beta2.conditions);
-        all.any(|one| one.r#type == condition && one.status == status)
+    /// v1beta1 may have a condition in both of its lists.
+    fn conditions(&self, name: &str, status: &str) -> impl Iterator<Item = &Condition> {
+        let all = self.status.conditions.iter().chain(&self.status.v1beta2.conditions);
+        all.filter(move |condition| condition.r#type == name && condition.status == status)
     }
 
-    /// A MachineHealthCheck sets one of the conditions to false when it hands the Machine over.
-    fn is_remediated(&self) -> bool {
-        self.has(REMEDIATE) || ["OwnerRemediated", "ExternallyRemediated"].iter().any(|one| self.says(one, "False"))
+    fn says(&self, condition: &str, status: &str) -> bool {
+        self.conditions(condition, status).next().is_some()
+    }
+
+    /// Whether a remediation is expected. The health check does not withdraw its request when the Machine recovers, so
+    /// the request counts only while the check fails. Its age begins again with each failure.
+    fn is_remediated(&self, now: SystemTime) -> bool {
+        let failed = || self.conditions("HealthCheckSucceeded", "False");
+        let is_pending = |name: &str| {
+            let requests = || self.conditions(name, "False");
+            requests().next().is_some()
+                && requests().all(|request| request.reason.as_deref() != Some("CannotBeRemediated"))
+                && requests().chain(failed()).any(|condition| condition.is_recent(now))
+        };
+        self.has(REMEDIATE) || failed().next().is_some() && REMEDIATED.into_iter().any(is_pending)
     }
 
     fn replaced(&self) -> Option<Replaced> {
@@ -116,7 +146,12 @@ impl Machine {
 
 /// The marks of the node with this name and address. Its Machine has its name, or else its address. An old Machine and
 /// its successor may share both: then the marks of both count.
-pub(super) fn marks(cluster: &Cluster, machines: &Machines, (node, address): (&str, IpAddr)) -> ClusterApi {
+pub(super) fn marks(
+    cluster: &Cluster,
+    machines: &Machines,
+    (node, address): (&str, IpAddr),
+    now: SystemTime,
+) -> ClusterApi {
     let by_name = machines.items.iter().any(|one| one.is_called(node));
     let own = || machines.items.iter().filter(|one| if by_name { one.is_called(node) } else { one.is_at(address) });
     let paused = [
@@ -125,7 +160,7 @@ pub(super) fn marks(cluster: &Cluster, machines: &Machines, (node, address): (&s
     ];
     ClusterApi {
         paused: paused.into_iter().find_map(|(is, what)| is.then(|| what.to_owned())),
-        remediated: own().any(Machine::is_remediated),
+        remediated: own().any(|machine| machine.is_remediated(now)),
         replaced: own().find_map(Machine::replaced),
         unlisted: own().next().is_none(),
     }

@@ -12,8 +12,14 @@ use crate::client::testing::{self, Authority, LOOPBACK, serving, written};
 const WITHIN: Duration = Duration::from_secs(20);
 const ELSEWHERE: [u8; 4] = [198, 51, 100, 1];
 
+/// A saved answer, with conditions that have just changed.
 fn sample(name: &str) -> String {
-    std::fs::read_to_string(format!("{}/../../tests/cluster-api/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
+    let path = format!("{}/../../tests/cluster-api/{name}", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(path).unwrap().replace("2026-01-01T00:00:00Z", &minutes_ago(0))
+}
+
+fn minutes_ago(minutes: u64) -> String {
+    humantime::format_rfc3339_seconds(time::SystemTime::now() - Duration::from_secs(60 * minutes)).to_string()
 }
 
 /// A management cluster, its client, and the paths that were asked.
@@ -124,6 +130,32 @@ async fn every_mark_is_read_in_both_versions() {
     }
 }
 
+#[test]
+fn a_remediation_counts_only_while_it_is_expected() {
+    let condition = |name: &str, status: &str, reason: &str, minutes: u64| {
+        let time = minutes_ago(minutes);
+        serde_json::json!({ "type": name, "status": status, "reason": reason, "lastTransitionTime": time })
+    };
+    let is_remediated = |conditions: &[serde_json::Value], newer: &[serde_json::Value]| {
+        let status = serde_json::json!({ "conditions": conditions, "v1beta2": { "conditions": newer } });
+        let list = serde_json::json!({ "items": [{ "metadata": { "name": "cp1" }, "status": status }] });
+        let cluster = serde_json::from_str(&sample("v1beta2/cluster.json")).unwrap();
+        let machines = serde_json::from_value(list).unwrap();
+        objects::marks(&cluster, &machines, ("cp1", ELSEWHERE.into()), time::SystemTime::now()).remediated
+    };
+    let check = |status, minutes| condition("HealthCheckSucceeded", status, "", minutes);
+    for name in ["OwnerRemediated", "ExternallyRemediated"] {
+        let request = |minutes| condition(name, "False", "WaitingForRemediation", minutes);
+        assert!(is_remediated(&[check("False", 5), request(5)], &[]));
+        assert!(!is_remediated(&[check("True", 1), request(5)], &[]), "the machine has recovered");
+        assert!(!is_remediated(&[check("False", 16), request(16)], &[]), "no deletion followed");
+        assert!(is_remediated(&[check("False", 1), request(600)], &[]), "it has failed again");
+        assert!(is_remediated(&[check("False", 600), request(1)], &[]), "the request came late");
+        let refused = condition(name, "False", "CannotBeRemediated", 1);
+        assert!(!is_remediated(&[check("False", 1), request(1)], &[refused]));
+    }
+}
+
 #[tokio::test]
 async fn one_list_serves_all_nodes_and_an_action_gets_a_new_one() {
     let stage = Stage::serving("v1beta1", "cluster").await;
@@ -145,7 +177,7 @@ async fn what_is_no_answer_is_never_taken_for_a_machine_without_marks() {
         (403, String::new(), "credential was refused"),
         (500, "etcdserver: request timed out".to_owned(), "status 500: etcdserver"),
         (200, "<html>".to_owned(), "unreadable answer"),
-        (200, sample("v1beta2/cluster.json"), "missing field `items`"),
+        (200, sample("v1beta2/cluster.json"), "missing field 'items'"),
         (200, " ".repeat(BODY_BYTES_MAX + 1), "too large"),
     ] {
         let stage = Stage::new(move |_| (status, body.clone())).await;
