@@ -81,8 +81,8 @@ impl From<Trouble> for Seen {
 }
 
 /// The beginning of a text from the server, on one line and without control characters, which could move a terminal's
-/// cursor.
+/// cursor. It has no backticks either, which mark defib's own commands.
 pub fn detail(text: &str) -> String {
     let tame = |c: char| if c.is_control() { ' ' } else { c };
-    text.trim().chars().take(DETAIL_CHARS).map(tame).collect()
+    defib_base::shown::without_backticks(&text.trim().chars().take(DETAIL_CHARS).map(tame).collect::<String>())
 }
