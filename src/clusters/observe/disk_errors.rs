@@ -19,7 +19,7 @@ const DEVICES_MAX: usize = 16;
 const NAME_MAX: usize = 32;
 
 /// The failing disks and filesystems, while a log is read line by line.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Disks(Vec<(DiskError, i64)>);
 
 impl Disks {
@@ -34,6 +34,11 @@ impl Disks {
             None if has_room => self.0.push((error, at_ms)),
             None => {}
         }
+    }
+
+    /// Forgets the devices whose last error was before this time, in milliseconds since 1970.
+    pub(super) fn expire(&mut self, before_ms: i64) {
+        self.0.retain(|(_, at_ms)| *at_ms >= before_ms);
     }
 
     /// Each device once, with its most important line. Ages count from `now_unix_ms`, milliseconds since 1970. A time
@@ -58,7 +63,7 @@ fn error(line: &str) -> Option<(DiskError, i64)> {
     if spared || device.is_empty() || device.len() > NAME_MAX {
         return None;
     }
-    Some((DiskError { device: device.to_owned(), line: detail(message), ago: Duration::ZERO, lasts }, at_ms))
+    Some((DiskError { device: detail(device), line: detail(message), ago: Duration::ZERO, lasts }, at_ms))
 }
 
 /// The failing device in a kernel message, and whether the failure lasts.

@@ -16,6 +16,7 @@ mod report;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use defib_base::shown::without_backticks;
 use defib_engine::observation::{Container, KernelLog, OomKill, OomReport};
 
 use self::report::Report;
@@ -43,7 +44,7 @@ const KILLS_MAX: usize = 32;
 const NAME_MAX: usize = 256;
 
 /// The kills in one log, while it is read line by line. There is at most one entry a line.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Kills {
     by_victim: BTreeMap<Victim, VecDeque<Kill>>,
     /// The cgroup in the line before.
@@ -62,7 +63,7 @@ enum Victim {
     Cgroup(String),
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Kill {
     at_ms: i64,
     rss_bytes: u64,
@@ -109,6 +110,28 @@ impl Kills {
             kills.pop_front();
         }
         kills.push_back(Kill { at_ms, rss_bytes, report });
+    }
+
+    /// Forgets the kills before this time, in milliseconds since 1970.
+    pub(super) fn expire(&mut self, before_ms: i64) {
+        self.by_victim.retain(|_, kills| {
+            kills.retain(|kill| kill.at_ms >= before_ms);
+            !kills.is_empty()
+        });
+    }
+
+    /// Bounds the memory for a log without an end: forgets the victims with the oldest kills, but never the API server
+    /// or etcd. A cgroup may be forgotten although it is the API server's, so this is for callers without the pods.
+    pub(super) fn limit_victims(&mut self) {
+        let priority = |(victim, kills): &(&Victim, &VecDeque<Kill>)| {
+            let important = matches!(victim, Victim::Process(name) if name == APISERVER || name == ETCD);
+            (important, kills.back().map(|kill| kill.at_ms))
+        };
+        while self.by_victim.len() > 2 * KILLS_MAX
+            && let Some((victim, _)) = self.by_victim.iter().min_by_key(priority)
+        {
+            self.by_victim.remove(&victim.clone());
+        }
     }
 
     /// Whether some kills name only a cgroup. Then the machine's pods are needed to find its name.
@@ -168,7 +191,7 @@ fn by_the_kernel(message: &str) -> Option<(String, u64)> {
     let (_, told) = message.split_once(KERNEL).filter(|(before, _)| before.contains("ut of memory"))?;
     let (process, figures) = told.split_once('(')?.1.split_once(')')?;
     let rss = figures.split_once("anon-rss:").and_then(|(_, rss)| rss.split_once("kB")?.0.parse::<u64>().ok());
-    Some((process.chars().take(NAME_MAX).collect(), rss.unwrap_or(0).saturating_mul(1_024)))
+    Some((name(process), rss.unwrap_or(0).saturating_mul(1_024)))
 }
 
 /// In milliseconds since 1970.
@@ -186,7 +209,12 @@ fn field<'a>(fields: &'a str, key: &str) -> Option<&'a str> {
 fn folder(path: &str) -> Option<String> {
     let (path, _) = path.strip_prefix('"')?.split_once('"')?;
     let folder = path.rsplit('/').next().filter(|folder| !folder.is_empty())?;
-    Some(folder.chars().take(NAME_MAX).collect())
+    Some(name(folder))
+}
+
+/// The name of a process or a cgroup, which any workload can choose.
+fn name(text: &str) -> String {
+    without_backticks(text).chars().take(NAME_MAX).collect()
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ fn pods_failure(line: &str) -> Option<(i64, &str)> {
 }
 
 /// The newest line of each sort, while a log is read line by line.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Stalls(BTreeMap<Stalled, (String, i64)>);
 
 impl Stalls {
@@ -63,6 +63,11 @@ impl Stalls {
         if let Some((what, _)) = known {
             self.0.insert(*what, (detail(message), at_ms));
         }
+    }
+
+    /// Forgets the lines before this time, in milliseconds since 1970.
+    pub(super) fn expire(&mut self, before_ms: i64) {
+        self.0.retain(|_, (_, at_ms)| *at_ms >= before_ms);
     }
 
     /// Ages count from `now_unix_ms`, milliseconds since 1970.

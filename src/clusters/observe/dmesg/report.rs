@@ -36,7 +36,7 @@ const NEVER: i64 = -1_000;
 const USUAL_PAGE_BYTES: u64 = 4_096;
 
 /// One report, while it is read line by line.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Report {
     /// When its newest part began; `None`: there is no report.
     at_ms: Option<i64>,
@@ -52,7 +52,7 @@ pub(super) struct Report {
 }
 
 /// One row of the table. Sizes are in pages.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Task {
     pid: u64,
     name: String,
@@ -99,7 +99,7 @@ impl Report {
         let rss = pages("rss")?;
         Some(Task {
             pid: pid.trim().parse().ok()?,
-            name: words.take(NAME_MAX).collect::<Vec<_>>().join(" ").chars().take(NAME_MAX).collect(),
+            name: super::name(&words.take(NAME_MAX).collect::<Vec<_>>().join(" ")).chars().take(NAME_MAX).collect(),
             total_vm: pages("total_vm")?,
             weight: rss.saturating_add(pages("swapents").unwrap_or(0)),
             own: rss.saturating_sub(pages("rss_file").unwrap_or(0)),
