@@ -37,6 +37,8 @@ const LINE_COSTS: u64 = 128;
 const SKIPPED_PER_BYTE: u64 = 1_024;
 /// The most connections of all senders together.
 const CONNECTIONS_MAX: usize = 1_024;
+/// While that limit is reached, the warning is repeated this often.
+const WARN_EVERY: Duration = Duration::from_secs(600);
 /// The receive buffer that is asked for: UDP has no other protection against a burst.
 const UDP_BUFFER: usize = 4 << 20;
 /// A connection is probed after this much silence, because a machine that was reset does not close it.
@@ -73,6 +75,7 @@ impl Allowance {
 pub struct Receiver {
     listen: SocketAddr,
     bytes_max: u64,
+    pub(super) connections_max: usize,
     folder: Folder,
     senders: Senders,
     clock: Clock,
@@ -125,7 +128,8 @@ impl Receiver {
     pub fn new(logs: Logs, folder: Folder, senders: Senders, clock: Clock) -> Receiver {
         let Logs { listen, bytes_max } = logs;
         let net = Net::new(Kind::Logs, &listen.to_string());
-        Receiver { listen, bytes_max, folder, senders, clock, net, state: Mutex::default() }
+        let connections_max = CONNECTIONS_MAX;
+        Receiver { listen, bytes_max, connections_max, folder, senders, clock, net, state: Mutex::default() }
     }
 
     /// Receives until it is dropped. It waits for an address that is taken, or does not exist yet.
@@ -200,9 +204,11 @@ impl Receiver {
         self.report(Some(format!("defib cannot write in {}: {error}", self.folder.as_ref().display())));
     }
 
-    /// Takes connections. One beyond its sender's allowance ends that sender's oldest.
+    /// Takes connections. One beyond its sender's allowance ends that sender's oldest. One beyond the limit of all
+    /// senders ends the oldest of the lowest priority, or is closed if no priority is lower than its own.
     async fn connections(self: &Arc<Self>, listener: TcpListener) -> Infallible {
         let (mut tasks, mut open) = (JoinSet::new(), Vec::<(IpAddr, AbortHandle)>::new());
+        let mut warned_at: Option<Tick> = None;
         loop {
             let Ok((stream, from)) = listener.accept().await else {
                 sleep(AGAIN_AFTER).await;
@@ -216,7 +222,20 @@ impl Receiver {
             if let Some(oldest) = own.first().filter(|_| own.len() >= Allowance::of(node.as_ref()).connections) {
                 open.remove(*oldest).1.abort();
             }
-            if open.len() < CONNECTIONS_MAX {
+            if open.len() >= self.connections_max {
+                let lowest = open.iter().enumerate().map(|(at, (from, _))| (self.senders.priority(*from), at)).min();
+                let evicted = lowest.filter(|(priority, _)| *priority < self.senders.priority(from));
+                let evicted = evicted.map(|(_, at)| open.remove(at)).inspect(|(_, task)| task.abort());
+                let (closed, now) = (evicted.map_or(from, |(address, _)| address), self.clock.tick());
+                if warned_at.is_none_or(|at| now.since(at) >= WARN_EVERY) {
+                    warned_at = Some(now);
+                    tracing::warn!(
+                        limit = self.connections_max, %closed,
+                        "the log receiver has too many connections and closes some; let the workers send over udp://"
+                    );
+                }
+            }
+            if open.len() < self.connections_max {
                 let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
                 open.push((from, tasks.spawn(Arc::clone(self).connection(stream, from))));
             }

@@ -13,6 +13,14 @@ pub(super) type Node = (String, String);
 /// `None`: several nodes claim the address.
 type Owners = BTreeMap<IpAddr, Option<Node>>;
 
+/// Whose connection is closed first when the receiver is full: the lowest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Priority {
+    Unknown,
+    Worker,
+    ControlPlane,
+}
+
 /// The addresses of the nodes. All clones share them, and no call waits for the disk.
 ///
 /// Each call takes all addresses of its sort as `(cluster, node, address)`, in place of those before.
@@ -47,6 +55,14 @@ impl Senders {
         let all = self.addresses();
         let sorts = [(&all.configured, false), (&all.vips, true), (&all.found, false)];
         sorts.into_iter().find_map(|(owners, vip)| Some((owners.get(&address)?.clone(), vip))).unwrap_or((None, false))
+    }
+
+    pub(super) fn priority(&self, address: IpAddr) -> Priority {
+        match self.node(address) {
+            (None, _) => Priority::Unknown,
+            (Some(_), is_vip) if is_vip || self.addresses().configured.contains_key(&address) => Priority::ControlPlane,
+            (Some(_), _) => Priority::Worker,
+        }
     }
 
     fn addresses(&self) -> MutexGuard<'_, Addresses> {

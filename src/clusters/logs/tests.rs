@@ -83,10 +83,15 @@ impl Stage {
     }
 
     fn at(listen: SocketAddr, bytes_max: u64) -> Stage {
+        Stage::with(listen, bytes_max, |_| ())
+    }
+
+    fn with(listen: SocketAddr, bytes_max: u64, adjust: impl FnOnce(&mut Receiver)) -> Stage {
         let (journal, senders) = (tempfile::tempdir().unwrap(), Senders::default());
         let folder = Folder::beside(journal.path());
         senders.configured([node("cp1", CP1), node("cp2", CP2)]);
-        let receiver = Receiver::new(Logs { listen, bytes_max }, folder.clone(), senders.clone(), Clock::start());
+        let mut receiver = Receiver::new(Logs { listen, bytes_max }, folder.clone(), senders.clone(), Clock::start());
+        adjust(&mut receiver);
         let (ends, ended) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.spawn(receiver.run());
@@ -253,6 +258,34 @@ fn idle_connections_end_only_those_of_their_own_sender() {
     first.write_all(sent("still there").as_bytes()).unwrap();
     awaited(&stage.log("cp2"), "still there");
     stage.arrives(CP1, "a new one", &stage.log("cp1"));
+}
+
+#[test]
+fn a_full_receiver_makes_room_for_the_control_plane() {
+    let stage = Stage::with(defib_harness::reserve_address(), MIB, |receiver| receiver.connections_max = 3);
+    await_that("it listens", || stage.folder.received_since().unwrap().is_some());
+    stage.senders.found([node("w1", 21), node("w2", 22), node("w3", 23)]);
+    let accepted = |from: u8, log: Log| {
+        let mut stream = stage.connect(from);
+        stream.write_all(sent("accepted").as_bytes()).unwrap();
+        awaited(&log, "accepted");
+        stream
+    };
+    let await_closed = |stream: &TcpStream| {
+        stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
+        assert_eq!(stream.peek(&mut [0]).unwrap(), 0);
+    };
+    let (w1, mut w2) = (accepted(21, stage.log("w1")), accepted(22, stage.log("w2")));
+    let stranger = accepted(STRANGER, stage.folder.unknown());
+    let mut cp1 = accepted(CP1, stage.log("cp1"));
+    await_closed(&stranger);
+    let _cp2 = accepted(CP2, stage.log("cp2"));
+    await_closed(&w1);
+    await_closed(&stage.connect(23));
+    for (stream, name) in [(&mut cp1, "cp1"), (&mut w2, "w2")] {
+        stream.write_all(sent("still open").as_bytes()).unwrap();
+        awaited(&stage.log(name), "still open");
+    }
 }
 
 #[test]
