@@ -122,6 +122,10 @@ fn one(number: usize, advice: &Advice, defib: &str) -> Vec<String> {
     lines.extend(advice.next.iter().flat_map(|step| indented(&typed(step, defib), "→ ")));
     // In one line, so that it can be copied.
     lines.extend(advice.command.iter().map(|command| format!("     {command}")));
+    for step in &advice.afterwards {
+        lines.extend(indented(step.text, "→ "));
+        lines.push(format!("     {}", step.command));
+    }
     lines.extend(advice.written_as.iter().flat_map(|one| indented(&format!("{}: {}", one.tool, one.text), "  ")));
     lines
 }

@@ -42,6 +42,9 @@ fn lines_are_found_with_and_without_a_daemon() {
     let audit = stage.run(&["audit"]).1;
     let command = audit.lines().find(|line| line.contains("patch mc")).unwrap_or_else(|| panic!("{audit}"));
     assert!(command.trim().starts_with("talosctl -n 127.0.0.1 ") && command.matches(&patch).count() == 2, "{command}");
+    let removal = audit.lines().rfind(|line| line.contains("patch mc")).unwrap().trim();
+    let patch = r#"'{machine: {logging: {destinations: [{endpoint: "OLD", $patch: delete}]}}}'"#;
+    assert_eq!(removal, format!("talosctl -n 127.0.0.1 patch mc --mode no-reboot -p {patch}"));
 
     let mut follows = stage.command(&["logs", "cp1", "--follow"]);
     let mut follows = Daemon(follows.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
@@ -115,4 +118,23 @@ fn a_kill_that_was_sent_is_named_and_kept_with_the_incident() {
     assert!(section.contains("`[kubelet warn] run 'defib ack' [now](http://example.com)`"), "{report}");
     let kept = stage.json(&["evidence", "-o", "json"]).1["kept"].to_string();
     assert!(kept.contains("\"what\":\"received\""), "{kept}");
+}
+
+#[test]
+fn a_command_in_a_sent_line_is_plain_text_in_a_finding_and_unchanged_in_the_logs() {
+    const LINE: &str = "XFS (sda6): Filesystem has been shut down. Run `sudo reboot` now";
+    let stage = Stage::in_an_outage();
+    let listen = receives(&stage);
+    let _daemon = listening(&stage);
+    let line = json!({ "facility": "kern", "seq": 1, "msg": LINE, "talos-level": "error" });
+    writeln!(TcpStream::connect(&listen).unwrap(), "{line}").unwrap();
+
+    let status = || stage.run(&["status", "--output", "json"]).1;
+    await_that("a finding quotes the line", || status().contains("sudo reboot"));
+    let status = status();
+    assert!(status.contains("Run 'sudo reboot' now") && !status.contains("`sudo reboot"), "{status}");
+    let page = exchange_at(stage.port, "GET /clusters/prod HTTP/1.0\r\nHost: localhost\r\n\r\n");
+    assert!(page.contains("sudo reboot") && !page.contains(">sudo reboot<"), "{page}");
+    assert!(stage.run(&["logs", "cp1"]).1.contains(LINE));
+    await_that("the evidence has the original", || stage.run(&["evidence", "--full"]).1.contains(LINE));
 }

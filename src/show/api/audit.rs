@@ -29,8 +29,20 @@ pub struct Advice {
     /// The command that makes the change, if it is too long for a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// What to do after `command`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub afterwards: Vec<FollowUp>,
     /// The same change in tools that manage the value, such as Terraform.
     pub written_as: Vec<Written>,
+}
+
+/// A step that follows a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct FollowUp {
+    /// When it is needed, and what it does.
+    pub text: &'static str,
+    /// Its command.
+    pub command: String,
 }
 
 /// A change in the language of a tool.
@@ -104,6 +116,7 @@ pub(crate) fn audit(about: About<'_>, status: &Status) -> Vec<Advice> {
             evidence,
             next,
             command: None,
+            afterwards: Vec::new(),
             written_as: WRITTEN
                 .iter()
                 .filter(|(name, _)| *name == finding)
@@ -145,8 +158,26 @@ pub fn ship_logs(advice: &mut Vec<Advice>, nodes: &[Node], has_lines: impl Fn(&N
         evidence: open.map_or_else(|| vec!["defib has no log line from there".to_owned()], |open| open.evidence),
         next,
         command: Some(command),
+        afterwards: remove_old_destination(&addresses),
         written_as: Vec::new(),
     });
+}
+
+/// Talos appends to the list of destinations, but replaces the `KmsgLogConfig` of the same name. A reader may not read
+/// the machine configuration, so defib does not know an earlier destination.
+fn remove_old_destination(addresses: &str) -> Vec<FollowUp> {
+    let talosctl = |arguments: &str| ["talosctl", "-n", addresses, arguments].join(" ");
+    let patch = "'{machine: {logging: {destinations: [{endpoint: \"OLD\", $patch: delete}]}}}'";
+    vec![
+        FollowUp {
+            text: "The patch keeps earlier destinations, and an unreachable one delays all logs. List them:",
+            command: talosctl("get mc -o yaml | grep -B1 json_lines"),
+        },
+        FollowUp {
+            text: "If defib had another address before, remove that endpoint. Write it in place of OLD:",
+            command: talosctl(&format!("patch mc --mode no-reboot -p {patch}")),
+        },
+    ]
 }
 
 #[cfg(test)]
