@@ -18,6 +18,7 @@ impl Config {
             }));
         }
         told.extend(shared(&self.clusters));
+        told.extend(defib_base::yaml::values_in_comments(&self.file, &self.text));
         told
     }
 }

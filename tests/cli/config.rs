@@ -212,3 +212,18 @@ fn a_pipe_gets_one_line_for_each_story() {
     let (_, text, _) = stage.run(&["rehearse", "--list"]);
     assert_eq!(text.lines().skip(1).map(|line| line.split(' ').next().unwrap()).collect::<Vec<_>>(), names);
 }
+
+#[test]
+fn a_value_that_yaml_reads_as_a_comment_gets_a_warning() {
+    let stage = Stage::new();
+    let text = read(&stage.path("defib.yaml"));
+    let check = |owner: &str| {
+        std::fs::write(stage.path("defib.yaml"), format!("{text}    owner: {owner}\n")).unwrap();
+        let (code, _, stderr) = stage.run(&["config", "check"]);
+        assert_eq!(code, 0, "{stderr}");
+        stderr
+    };
+    let stderr = check("#platform-oncall");
+    assert!(stderr.contains("the key \"owner\" on line 9 has no value"), "{stderr}");
+    assert_eq!(check("\"#platform-oncall\""), "");
+}

@@ -5,12 +5,14 @@
 //! on purpose: anchors, aliases, tags and several documents in one file. These files do not need them, and they make a
 //! file hard to read.
 
+mod comments;
 mod figures;
 mod problem;
 mod suggest;
 mod tree;
 mod walk;
 
+pub use comments::values_in_comments;
 pub use figures::{DURATION, LIMIT, NAME};
 pub use problem::{Problem, Problems};
 pub use suggest::{choice, not_one_of, suggestion};

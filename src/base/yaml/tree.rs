@@ -40,6 +40,12 @@ impl Node {
             _ => Some(value),
         }
     }
+
+    /// The same, if that value is text.
+    #[must_use]
+    pub fn text_of(&self, key: &str) -> Option<&str> {
+        if let Value::Text(text) = &self.said(key)?.value { Some(text) } else { None }
+    }
 }
 
 /// The kinds of value.
