@@ -63,6 +63,13 @@ pub fn context<'n>(walk: &Walk<'_>, root: &'n Node, wanted: Option<&'n str>) -> 
     Some(context)
 }
 
+/// The name of each context, and the name of its cluster.
+pub fn contexts(root: &Node) -> impl Iterator<Item = (&str, Option<&str>)> {
+    items(root, "contexts")
+        .iter()
+        .filter_map(|item| Some((name_of(item)?, item.said("context").and_then(|binding| binding.text_of("cluster")))))
+}
+
 /// The first key whose value kubectl has replaced by a word. A token does not matter beside a certificate.
 fn left_out(context: &Context<'_>) -> Option<(&'static str, yaml::Place)> {
     let hidden = |map: &Node, key: &'static str| {
@@ -124,10 +131,7 @@ fn items<'n>(root: &'n Node, list: &str) -> &'n [Node] {
 }
 
 fn name_of(item: &Node) -> Option<&str> {
-    match item.said("name").map(|node| &node.value) {
-        Some(Value::Text(text)) => Some(text),
-        _ => None,
-    }
+    item.text_of("name")
 }
 
 fn offered(root: &Node, list: &str) -> String {

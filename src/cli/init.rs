@@ -7,6 +7,7 @@
 //! several `nodes` is only the way to them, so these are taken instead. Every machine that is left out is reported.
 //! Left out: how the file is written ([`text`]), and how the VIP is found ([`vip`]).
 
+mod context;
 mod text;
 mod vip;
 
@@ -27,8 +28,8 @@ use crate::client::credential::Credential;
 use crate::client::kept::Kept;
 use crate::client::talos::{self as machine, Endpoint, outline};
 use crate::config::{self, KubeconfigUser, Talos};
-use crate::kubeconfig;
-use crate::yaml::{self, Problems, Value, Walk};
+use crate::yaml::Problems;
+use context::Context;
 use text::{Api, Draft};
 
 #[derive(Debug, clap::Args)]
@@ -40,7 +41,8 @@ use text::{Api, Draft};
     defib init --context prod --output -       print it\n  \
     defib init --offline                       ask nobody\n\n\
     The VIP is where the cluster's kubeconfig leads (--kubeconfig, KUBECONFIG or ~/.kube/config), or else the one \
-    extra address that a node has. The credential in a kubeconfig is used only with --kubeconfig.\n\n\
+    extra address that a node has. A proxy or a tunnel is no VIP. \
+    The credential in a kubeconfig is used only with --kubeconfig.\n\n\
     Without Talos, as on kubeadm, write defib.yaml by hand. This is enough to begin:\n  \
     clusters:\n    \
       - name: prod\n      \
@@ -56,7 +58,8 @@ pub(super) struct Typed {
     /// A control-plane node to ask instead of the talosconfig's endpoints; may be given several times
     #[arg(short, long = "endpoint", value_name = "ADDRESS")]
     endpoints: Vec<String>,
-    /// A kubeconfig whose user has a client certificate; its current context is taken
+    /// A kubeconfig whose user has a client certificate; the context with the cluster's name is taken, else its
+    /// current one
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Where the configuration is written; `-` prints it
@@ -145,9 +148,11 @@ fn draft(typed: &Typed) -> Result<Draft, String> {
     }
     let runtime = runtime().map_err(|_| "there is no event loop to ask with".to_owned())?;
     let talos = Talos { talosconfig, context: Some(outline.context.clone()) };
-    let kubeconfig = typed.kubeconfig.as_deref();
-    let server = kubeconfig.map_or_else(|| vip::usual_server(&outline.context), |file| server(file).ok()?.1);
-    let server = server.as_deref().and_then(Endpoint::read);
+    let kubeconfig = typed.kubeconfig.as_deref().map(|file| (file, context::read(file, &outline.context)));
+    let server = match &kubeconfig {
+        Some((_, context)) => context.as_ref().ok().and_then(Context::direct_server),
+        None => context::usual(&outline.context).and_then(|context| context.direct_server()),
+    };
     let found = runtime.block_on(async {
         let plane = plane(named, nodes, &talos, typed.offline).await?.within_limit();
         Ok::<_, String>((vip::find(server.as_ref(), &plane, &talos, typed.offline).await, plane))
@@ -160,7 +165,7 @@ fn draft(typed: &Typed) -> Result<Draft, String> {
         let names = plane.left_out.iter().map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ");
         error_line(&format!("defib: left out: {names}. Add each control-plane node under `nodes`, with its address"));
     }
-    let api = typed.kubeconfig.as_ref().map(|file| api(file)).transpose();
+    let api = kubeconfig.map(|(file, context)| api(file, context)).transpose();
     let api = api.unwrap_or_else(|why| {
         error_line(&format!("defib: the API servers are left out: {why}"));
         None
@@ -294,30 +299,15 @@ fn guessed(addresses: &[SocketAddr], left_out: Vec<String>) -> Plane {
     Plane { nodes, port, told_by: None, left_out }
 }
 
-/// The user and server of a kubeconfig, or the reason why defib cannot use it.
-fn api(file: &Path) -> Result<Api, String> {
-    let (context, server) =
-        server(file).map_err(|problems| causes(&crate::client::credential::CredentialError::from(problems)))?;
-    let user = KubeconfigUser { kubeconfig: file.to_owned(), context: Some(context) };
+/// The user and server of a kubeconfig's context, or the reason why defib cannot use it.
+fn api(file: &Path, context: Result<Context, Problems>) -> Result<Api, String> {
+    let Context { name, server, .. } =
+        context.map_err(|problems| causes(&crate::client::credential::CredentialError::from(problems)))?;
+    let user = KubeconfigUser { kubeconfig: file.to_owned(), context: Some(name) };
     match Credential::of_kubeconfig(&user).faults().first() {
         Some(fault) => Err(causes(fault)),
-        None => Ok(Api { user, server: server.as_deref().and_then(Endpoint::read) }),
+        None => Ok(Api { user, server: server.ok().flatten() }),
     }
-}
-
-/// The name of the current context, and the address of its server.
-fn server(file: &Path) -> Result<(String, Option<String>), Problems> {
-    let source = yaml::text(file, kubeconfig::BYTES_MAX)?;
-    let walk = Walk::new(file, &source);
-    let found = yaml::parse(&walk).and_then(|root| {
-        let context = kubeconfig::context(&walk, &root, None)?;
-        let server = match context.cluster.1.said("server").map(|node| &node.value) {
-            Some(Value::Text(text)) => Some(text.clone()),
-            _ => None,
-        };
-        Some((context.name.to_owned(), server))
-    });
-    walk.end(found)
 }
 
 fn write(typed: &Typed, draft: &Draft) -> Exit {

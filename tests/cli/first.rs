@@ -125,3 +125,68 @@ fn init_writes_once_what_check_can_read() {
     let (code, _, complained) = init(&["--force"]);
     assert!(code == 2 && complained.contains("talosconfig:"), "{complained}");
 }
+
+/// The VIP that `init` writes for the cluster `prod`, and its stderr. `named`: with `--kubeconfig`.
+fn vip_of_init(kubeconfig: &str, named: bool) -> (Option<String>, String) {
+    let stage = Stage::new();
+    let talosconfig = "context: prod\ncontexts: { prod: { endpoints: [192.0.2.1, 192.0.2.2] } }\n";
+    std::fs::write(stage.path("talosconfig"), talosconfig).unwrap();
+    std::fs::write(stage.path("kubeconfig"), kubeconfig).unwrap();
+    let mut command = stage.command(&["init", "--offline", "--output", "-"]);
+    command.env("TALOSCONFIG", stage.path("talosconfig")).env("KUBECONFIG", stage.path("kubeconfig"));
+    if named {
+        command.arg("--kubeconfig").arg(stage.path("kubeconfig"));
+    }
+    let (code, text, stderr) = said(command.output().unwrap());
+    assert_eq!(code, 0, "{stderr}");
+    (text.lines().find_map(|line| Some(line.strip_prefix("    vip: \"")?.split('"').next()?.to_owned())), stderr)
+}
+
+#[test]
+fn init_takes_no_proxy_and_no_tunnel_for_the_vip() {
+    let init = |server: &str, keys: &str, named: bool| {
+        let kubeconfig = format!(
+            "current-context: prod\ncontexts: [{{ name: prod, context: {{ cluster: c, user: u }} }}]\n\
+             clusters: [{{ name: c, cluster: {{ server: \"https://{server}\", {keys} }} }}]\n\
+             users: [{{ name: u, user: {{ token: x }} }}]\n"
+        );
+        vip_of_init(&kubeconfig, named)
+    };
+    let ca = "certificate-authority: ca.crt";
+    for named in [false, true] {
+        assert_eq!(init("192.0.2.100:6443/", ca, named).0.as_deref(), Some("192.0.2.100:6443"));
+        assert_eq!(init("127.0.0.1:16443", ca, named).0, None);
+        for (server, keys, cause) in [
+            ("192.0.2.100/k8s/clusters/c-m-1", ca, "its server has a path"),
+            ("192.0.2.100", &format!("{ca}, tls-server-name: prod.example"), "it has tls-server-name"),
+            ("192.0.2.100", &format!("{ca}, proxy-url: \"socks5://192.0.2.9\""), "it has proxy-url"),
+            ("192.0.2.100", "", "it has neither the cluster's CA"),
+        ] {
+            let (vip, stderr) = init(server, keys, named);
+            assert!(vip.is_none() && stderr.contains(&format!("is not the VIP: {cause}")), "{vip:?} {stderr}");
+        }
+    }
+}
+
+#[test]
+fn init_prefers_the_direct_context_with_the_clusters_name() {
+    let kubeconfig = r#"
+current-context: default
+contexts:
+  - { name: default, context: { cluster: other } }
+  - { name: prod, context: { cluster: rancher } }
+  - { name: admin@prod, context: { cluster: direct } }
+clusters:
+  - { name: other, cluster: { server: "https://198.51.100.1:6443" } }
+  - { name: rancher, cluster: { server: "https://198.51.100.2/k8s/clusters/c-m-1" } }
+  - { name: direct, cluster: { server: "https://192.0.2.100:6443" } }
+"#;
+    assert_eq!(vip_of_init(kubeconfig, false).0.as_deref(), Some("192.0.2.100:6443"));
+    let (vip, stderr) = vip_of_init(kubeconfig, true);
+    assert_eq!(vip.as_deref(), Some("192.0.2.100:6443"));
+    assert!(stderr.contains("admin@prod"), "the credential is sought in the same context: {stderr}");
+    let unrelated = kubeconfig.replace("prod", "lab");
+    assert_eq!(vip_of_init(&unrelated, false).0, None);
+    let (vip, stderr) = vip_of_init(&unrelated, true);
+    assert!(vip.is_some() && stderr.contains("the current context default is taken"), "{stderr}");
+}

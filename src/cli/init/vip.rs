@@ -1,17 +1,13 @@
 //! Finds the cluster's VIP: where a kubeconfig leads, or else the one extra address that a control-plane node has.
-//!
-//! A kubeconfig that nobody named gives only its server's address, never its credential, and only if its context has
-//! the cluster's name.
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::text::{API_PORT, name};
-use super::{ASK_WITHIN, Found, Plane, addresses, home, server};
+use super::text::API_PORT;
+use super::{ASK_WITHIN, Found, Plane, addresses};
 use crate::client::credential::Credential;
 use crate::client::kept::Kept;
 use crate::client::talos::state::NodeAddresses;
@@ -23,15 +19,6 @@ use crate::config::Talos;
 pub(super) struct Vip {
     pub(super) address: SocketAddr,
     pub(super) because: String,
-}
-
-/// The server of the cluster with this talosconfig's `context`, in the kubeconfigs that `kubectl` would read.
-pub(super) fn usual_server(context: &str) -> Option<String> {
-    let files: Vec<PathBuf> = match std::env::var_os("KUBECONFIG").filter(|files| !files.is_empty()) {
-        Some(files) => std::env::split_paths(&files).collect(),
-        None => home(".kube/config").into_iter().collect(),
-    };
-    files.iter().filter_map(|file| server(file).ok()).find(|(own, _)| name(own) == name(context))?.1
 }
 
 /// The VIP, if there is exactly one address that can be it. `server` is where a kubeconfig leads.
@@ -49,6 +36,10 @@ pub(super) async fn find(server: Option<&Endpoint>, plane: &Plane, talos: &Talos
         },
         None => Vec::new(),
     };
+    // A port of this host that leads to other hosts is a tunnel. Its number says nothing about the VIP either.
+    let is_tunnel =
+        behind.iter().any(IpAddr::is_loopback) && !plane.nodes.iter().any(|node| node.address.is_loopback());
+    let server = server.filter(|_| !is_tunnel);
     if let (Some(server), [address]) = (server, behind.as_slice())
         && plane.nodes.iter().all(|node| node.address != *address)
         && !plane.left_out.contains(&address.to_string())
