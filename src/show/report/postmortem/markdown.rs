@@ -7,6 +7,11 @@ use crate::api::{MODEL, Postmortem, Statement};
 use crate::report::picture::typed;
 use crate::report::{COLUMNS, wrap};
 
+/// The heading of the section whose nested items are log lines.
+const LOGGED: &str = "What the machines logged";
+/// Hides a backtick from [`wrap`]. It is a private-use character, which the log receiver stores only as an escape.
+const MASK: &str = "\u{e000}";
+
 /// The report's lines. `defib` is the command that calls this program again.
 #[must_use]
 pub fn markdown(report: &Postmortem, defib: &str) -> Vec<String> {
@@ -17,15 +22,17 @@ pub fn markdown(report: &Postmortem, defib: &str) -> Vec<String> {
     if report.model {
         lines.extend([MODEL.to_owned(), String::new()]);
     }
-    let list = |all: &[Statement]| -> Vec<String> { all.iter().flat_map(|one| bullet(one, report, defib)).collect() };
-    lines.extend(list(&report.summary));
+    let list = |all: &[Statement], is_log: bool| -> Vec<String> {
+        all.iter().flat_map(|statement| bullet(statement, is_log, report.began_ms, defib)).collect()
+    };
+    lines.extend(list(&report.summary, false));
     let sections: [(&str, &[Statement]); _] = [
         ("Impact", &report.impact),
         ("Cause", &report.cause),
         ("What came of what", &report.chain),
         ("The hour before", &report.before),
         ("Timeline (UTC)", &report.timeline),
-        ("What the machines logged", &report.logged),
+        (LOGGED, &report.logged),
         ("What defib did", &report.done),
         ("What defib would have run, if allowed in mode act", &report.would_have_run),
         ("What a safety check or a pause blocked", &report.not_done),
@@ -34,7 +41,7 @@ pub fn markdown(report: &Postmortem, defib: &str) -> Vec<String> {
     ];
     for (heading, all) in sections.into_iter().filter(|(_, all)| !all.is_empty()) {
         lines.extend([String::new(), format!("## {heading}"), String::new()]);
-        lines.extend(list(all));
+        lines.extend(list(all, heading == LOGGED));
     }
     let shows =
         format!("Each number in brackets is a row of defib's journal. This shows row 7: `{defib} history --row 7`.");
@@ -44,13 +51,19 @@ pub fn markdown(report: &Postmortem, defib: &str) -> Vec<String> {
 }
 
 /// `- 00:06:42 defib sees that … [#36]`. Continuation lines are indented.
-fn bullet(one: &Statement, report: &Postmortem, defib: &str) -> Vec<String> {
+fn bullet(one: &Statement, is_log: bool, began_ms: i64, defib: &str) -> Vec<String> {
     let indent = 2 * one.depth;
-    let at = one.at_ms.map_or_else(String::new, |ms| format!("{} ", moment(ms, report.began_ms)));
+    let at = one.at_ms.map_or_else(String::new, |ms| format!("{} ", moment(ms, began_ms)));
     let rows: Vec<String> = one.rows.iter().map(|seq| format!("#{seq}")).collect();
     let text = escaped(&typed(&one.text, defib));
     let rows = if rows.is_empty() { String::new() } else { format!(" [{}]", rows.join(", ")) };
-    item(&format!("{at}{text}{rows}"), indent)
+    let text = format!("{at}{text}{rows}");
+    // A quoted log line is code, but no command: it is wrapped between words, without a shell's line continuations.
+    if is_log && one.depth > 0 {
+        let lines = item(&text.replace('`', MASK), indent);
+        return lines.iter().map(|line| line.replace(MASK, "`")).collect();
+    }
+    item(&text, indent)
 }
 
 /// An item of a list, in which no line begins a heading, another list, a quote, a rule or a block of code.
@@ -87,7 +100,10 @@ fn escaped(text: &str) -> String {
         false => part
             .chars()
             .flat_map(|one| ['\\'].into_iter().filter(move |_| "\\*<[]".contains(one)).chain([one]))
-            .collect(),
+            .collect::<String>()
+            // GitHub's Markdown makes links of bare addresses.
+            .replace("://", "\\://")
+            .replace("www.", "www\\."),
     };
     parts.iter().enumerate().map(part).collect::<Vec<String>>().join(if quotes { "`" } else { "\\`" })
 }
@@ -113,5 +129,21 @@ mod tests {
         assert_eq!(item("1. rack", 0), [r"- 1\. rack"]);
         assert_eq!(item(&format!("{} 1.5 s", "x".repeat(COLUMNS - 2)), 0)[1], "  1.5 s");
         assert_eq!(item(&format!("{} #12]", "x".repeat(COLUMNS - 2)), 0)[1], "  #12]");
+    }
+
+    #[test]
+    fn a_bare_address_is_no_link() {
+        assert_eq!(escaped("see https://a.example, www.b.example"), r"see https\://a.example, www\.b.example");
+        assert_eq!(escaped("`kubectl -s https://192.0.2.1`"), "`kubectl -s https://192.0.2.1`");
+    }
+
+    #[test]
+    fn a_wrapped_log_line_has_only_its_own_words() {
+        for words in [15, 30, 45] {
+            let text = format!("`[kernel error] {}end`", "word ".repeat(words));
+            let lines = bullet(&Statement { text: text.clone(), depth: 1, ..Statement::default() }, true, 0, "defib");
+            assert!(lines.len() > 1 && lines.iter().all(|line| line.len() <= COLUMNS), "{lines:#?}");
+            assert_eq!(lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" "), format!("- {text}"));
+        }
     }
 }
