@@ -106,3 +106,25 @@ pub(crate) fn last_words(stage: &Stage) {
     put(&well);
     assert!(quoted.is_ok(), "{last:#}");
 }
+
+/// As on kubeadm: the runtime stops, while the kubelet renews its lease and the API server runs on.
+pub(crate) fn not_ready_node(stage: &Stage) {
+    let talos = ("    talos: { talosconfig: talosconfig, context: lab }\n", "");
+    let config = stage.config("not-ready", &[talos]);
+    let only_kubernetes = stage.config("only-kubernetes", &[talos, ("    etcd: {", "    # etcd: {")]);
+    await_that("the cluster is healthy without a credential for etcd", Duration::from_secs(60), || {
+        let (code, report) = stage.check(&only_kubernetes);
+        let is_named = report["sentence"].as_str().is_some_and(|text| text.contains("etcd is not monitored directly"));
+        (code, &report["state"]) == (0, &"well".into()) && is_named
+    });
+    let hung = Fault::Hang(Node::Cp2, Some(defib_lab::Part::Containerd));
+    stage.lab.break_(hung).unwrap();
+    let root = serde_json::json!({"finding": "node-not-ready", "scope": "cp2"});
+    await_that("the node is NotReady", Duration::from_secs(180), || {
+        // Each check makes new connections, and the kubelet reports only every 10 s.
+        std::thread::sleep(Duration::from_secs(1));
+        let (code, report) = stage.check(&config);
+        (code, &report["root"]) == (5, &root)
+    });
+    stage.lab.mend(hung).unwrap();
+}

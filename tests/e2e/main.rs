@@ -83,6 +83,7 @@ const CASES: &[Case] = &[
     ("figures::a_clock_that_is_off_is_seen", figures::clock),
     ("figures::a_starved_machine_shows_stolen_time", figures::starved),
     ("check::without_talos_a_hung_controller_manager_is_found", check::without_talos),
+    ("check::without_talos_a_node_that_is_not_ready_is_found", check::not_ready_node),
     ("check::a_hung_member_is_named", check::hung_member),
     ("check::an_api_server_says_why_it_ended", check::last_words),
     ("check::a_frozen_machine_is_named_and_explains_alone", check::frozen_machine),

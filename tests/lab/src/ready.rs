@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use hyper::Method;
 
+use crate::api::Api;
 use crate::https::{HttpsClient, HttpsError};
 use crate::layout::{API_PORT, Layout, Node, Place, VIP};
 use crate::system::namespace::{self, NamespaceError};
@@ -46,7 +47,8 @@ pub enum ReadyError {
     Runtime(#[source] std::io::Error),
 }
 
-/// Waits for every kubelet, every API server and the VIP, all at once; tells `say` of each as it comes.
+/// Waits for every kubelet, every API server and the VIP, all at once; tells `say` of each as it comes. Then waits until
+/// the nodes are Ready.
 pub(crate) fn wait(layout: &Layout, say: &dyn Fn(&str)) -> Result<(), ReadyError> {
     let began = Instant::now();
     let late = |missing: Vec<String>| ReadyError::Late { missing, logs: layout.run().to_owned() };
@@ -102,7 +104,22 @@ pub(crate) fn wait(layout: &Layout, say: &dyn Fn(&str)) -> Result<(), ReadyError
         asking.join().unwrap_or_else(|_| Err(NamespaceError::Thread(layout.namespace(Place::Ops))))?
     })?;
     let missing: Vec<String> = targets.into_keys().map(|name| format!("{name} is")).collect();
-    if missing.is_empty() { Ok(()) } else { Err(late(missing)) }
+    if !missing.is_empty() {
+        return Err(late(missing));
+    }
+    while !nodes_are_ready(layout) {
+        if began.elapsed() > DEADLINE {
+            return Err(late(vec!["a control-plane node is".to_owned()]));
+        }
+        std::thread::sleep(ASK_EVERY);
+    }
+    Ok(())
+}
+
+/// Whether Kubernetes reports every control-plane node as Ready.
+fn nodes_are_ready(layout: &Layout) -> bool {
+    let nodes = Api::at(layout, Node::Cp1.api()).and_then(|api| api.nodes()).unwrap_or_default();
+    Node::ALL.iter().all(|node| nodes.get(node.name()) == Some(&true))
 }
 
 async fn is_ready(client: &HttpsClient, address: SocketAddr) -> bool {

@@ -34,10 +34,20 @@ struct NodeSpec {
 
 #[derive(Clone, PartialEq, Message)]
 struct NodeStatus {
+    #[prost(message, repeated, tag = "4")]
+    conditions: Vec<NodeCondition>,
     #[prost(message, repeated, tag = "5")]
     addresses: Vec<NodeAddress>,
     #[prost(message, optional, tag = "7")]
     node_info: Option<NodeInfo>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct NodeCondition {
+    #[prost(string, tag = "1")]
+    r#type: String,
+    #[prost(string, tag = "2")]
+    status: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -70,6 +80,18 @@ impl Member {
     /// # Errors
     /// [`Trouble`], also if the object is encrypted.
     pub async fn node(&self, node: &str, deadline: Duration) -> Result<Option<(nodes::Node, String)>, Trouble> {
+        Ok(self.node_object(node, deadline).await?.and_then(|object| read(&object)))
+    }
+
+    /// Whether the node's condition `Ready` is true. None if Kubernetes does not know the node.
+    ///
+    /// # Errors
+    /// [`Trouble`].
+    pub async fn is_node_ready(&self, node: &str, deadline: Duration) -> Result<Option<bool>, Trouble> {
+        Ok(self.node_object(node, deadline).await?.and_then(|object| is_ready(&object)))
+    }
+
+    async fn node_object(&self, node: &str, deadline: Duration) -> Result<Option<Vec<u8>>, Trouble> {
         let (key, began) = (format!("{PREFIX}{node}"), Instant::now());
         let answer = self.ask(deadline, |client| {
             let key = key.clone();
@@ -84,13 +106,18 @@ impl Member {
         if value.as_ref().is_some_and(|value| !object::is_protobuf(value)) {
             return Err(Trouble::Unknown(Why::Unreadable(UNREADABLE.to_owned())));
         }
-        Ok(value.and_then(|object| read(&object)))
+        Ok(value)
     }
+}
+
+fn is_ready(object: &[u8]) -> Option<bool> {
+    let conditions = object::read::<Node>(object)?.status?.conditions;
+    Some(conditions.iter().find(|condition| condition.r#type == "Ready")?.status == "True")
 }
 
 fn read(object: &[u8]) -> Option<(nodes::Node, String)> {
     let Node { spec, status } = object::read(object)?;
-    let NodeStatus { addresses, node_info } = status?;
+    let NodeStatus { addresses, node_info, .. } = status?;
     let info = node_info.unwrap_or_default();
     let node = nodes::Node {
         address: addresses.iter().find(|one| one.r#type == "InternalIP").and_then(|one| one.address.parse().ok()),
@@ -109,7 +136,7 @@ mod tests {
     fn what_is_no_node_has_no_uuid() {
         let uuid = |object: &[u8]| read(object).map(|(_, uuid)| uuid);
         let info = NodeInfo { system_uuid: "00000000-0000-4000-8000-0000000000AB".to_owned(), ..NodeInfo::default() };
-        let status = Some(NodeStatus { node_info: Some(info), addresses: Vec::new() });
+        let status = Some(NodeStatus { node_info: Some(info), ..NodeStatus::default() });
         let object = object::written(&Node { spec: None, status });
         assert_eq!(uuid(&object).as_deref(), Some("00000000-0000-4000-8000-0000000000ab"));
         for other in [&b"{}"[..], b"k8s\0", b"k8s\0\xff\xff", b""] {

@@ -154,6 +154,7 @@ impl Workers {
         }
         self.known().roll.call(now);
         if let Some(plane) = plane {
+            self.read_control_planes(plane, now, began + deadline * 2 / 3).await;
             self.describe(plane, now, began + deadline * 2 / 3).await;
         }
         tokio::join!(self.visit(plane, now, began + deadline), self.look_beneath(now, began + deadline));
@@ -195,6 +196,21 @@ impl Workers {
             Err(Trouble::Failed(failure)) => (known.failed, known.turn) = (Some(failure), known.turn + 1),
             Err(Trouble::Unknown(_)) => known.turn += 1,
         }
+    }
+
+    /// Without the list, reads from etcd whether the control-plane nodes are Ready. A kubelet whose runtime has stopped
+    /// still renews its lease.
+    async fn read_control_planes(&self, plane: &Plane, now: Instant, until: awake::Instant) {
+        let Some(member) = plane.member.as_ref().filter(|_| self.known().roll.needs_conditions(now)) else { return };
+        let mut conditions = BTreeMap::new();
+        for Plane { name, .. } in &self.planes {
+            match member.is_node_ready(name, until.saturating_duration_since(awake::Instant::now())).await {
+                Ok(is_ready) => conditions.extend(is_ready.map(|is_ready| (name.clone(), is_ready))),
+                Err(Trouble::Unknown(Why::Unreadable(_))) => break,
+                Err(_) => return,
+            }
+        }
+        self.known().roll.hear_conditions(conditions, now + LIST_EVERY);
     }
 
     /// Reads from etcd what the list has not said: the unsteady workers first.

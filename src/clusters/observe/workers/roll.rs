@@ -25,6 +25,8 @@ pub(super) struct Roll {
     nodes: BTreeMap<String, Entry>,
     has_leases: bool,
     pub(super) has_list: bool,
+    /// Without the list: whether each configured node is Ready, from its object in etcd, and when to read that again.
+    conditions: (BTreeMap<String, bool>, Option<Instant>),
     /// When the leases last said nothing about a single node: most had stopped, or they could not be read.
     blind: Option<Instant>,
 }
@@ -130,6 +132,25 @@ impl Roll {
         }
     }
 
+    /// Whether the control-plane nodes' conditions must be read from etcd now.
+    pub(super) fn needs_conditions(&self, now: Instant) -> bool {
+        let (conditions, next_at) = &self.conditions;
+        !self.has_list && (next_at.is_none_or(|at| at <= now) || conditions.values().any(|is_ready| !is_ready))
+    }
+
+    pub(super) fn hear_conditions(&mut self, conditions: BTreeMap<String, bool>, next_at: Instant) {
+        self.conditions = (conditions, Some(next_at));
+    }
+
+    /// A node is Ready unless a source says otherwise.
+    fn control_plane_ready(&self) -> BTreeMap<String, bool> {
+        let mut nodes = if self.has_list { BTreeMap::new() } else { self.conditions.0.clone() };
+        for (name, entry) in self.control_planes() {
+            *nodes.entry(name.clone()).or_insert(true) &= !entry.is_not_ready();
+        }
+        nodes
+    }
+
     /// Counts the changes since the last time, and forgets the nodes that were deleted.
     pub(super) fn call(&mut self, now: Instant) {
         self.nodes.retain(|_, entry| entry.still_for.is_some() || entry.ready.is_some());
@@ -208,10 +229,7 @@ impl Roll {
             lost: self.workers().filter(|(_, entry)| entry.is_lost()).count() as u64,
             troubled: self.troubled().into_iter().map(|(name, entry)| entry.told(name, now)).collect(),
             well_versions: versions.into_iter().take(VERSIONS_MAX).cloned().collect(),
-            control_plane_ready: self
-                .control_planes()
-                .map(|(name, entry)| (name.clone(), !entry.is_not_ready()))
-                .collect(),
+            control_plane_ready: self.control_plane_ready(),
         }
     }
 }
