@@ -417,6 +417,29 @@ groups:
             Restart it: `talosctl -n ADDRESS service kubelet restart`.
           runbook_url: http://127.0.0.1:9870/findings#kubelet-wedged
 
+      - alert: ControlPlaneKubeletUnhealthy
+        expr: defib:incident{root="kubelet-unhealthy"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the kubelet of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} fails its health check'
+          description: |-
+            See why: `talosctl -n ADDRESS logs kubelet`.
+            If the log names no cause, restart it: `talosctl -n ADDRESS service kubelet restart`.
+          runbook_url: http://127.0.0.1:9870/findings#kubelet-unhealthy
+
+      - alert: ControlPlaneNodeNotReady
+        expr: defib:incident{root="node-not-ready"}
+        annotations:
+          summary: '{{ $labels.cluster }}: {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} is NotReady'
+          description: |-
+            On Talos:
+            See the reason under Conditions: `kubectl describe node NODE`.
+            See the kubelet's log: `talosctl -n ADDRESS logs kubelet`.
+            Without Talos:
+            On NODE, see whether both services run: `systemctl is-active kubelet containerd`.
+            See why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            If both run, see the reason under Conditions: `kubectl describe node NODE`.
+          runbook_url: http://127.0.0.1:9870/findings#node-not-ready
+
       - alert: ControlPlaneEtcdOomKilled
         expr: defib:incident{root="etcd-oom-killed"}
         annotations:
@@ -468,7 +491,8 @@ groups:
             If the log names no cause, and the other members work, reboot the node: `talosctl -n ADDRESS reboot`.
             Without Talos:
             See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.
-            If there is no container, see why: `journalctl -u kubelet -n 100 --no-pager`.
+            If the log names no cause, see whether both services run: `systemctl is-active kubelet containerd`. If one does not, see why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#etcd-member-down
 
       - alert: ControlPlaneEtcdMemberHung
@@ -684,7 +708,7 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }}: the API servers cannot use etcd, although etcd works'
           description: |-
-            Check the API servers' client certificate for etcd, and the firewall on port 2379.
+            Check the API servers' client certificate for etcd, and the firewall on etcd's client port.
             See which of their checks fail: `kubectl -s https://ADDRESS:6443 get --raw '/readyz?verbose'`.
           runbook_url: http://127.0.0.1:9870/findings#no-apiserver-ready
 
@@ -722,10 +746,10 @@ groups:
           summary: '{{ $labels.cluster }}: the API server of {{ range $i, $one := query (printf "defib_finding{cluster=%q,finding=%q} == 1" $labels.cluster $labels.root) }}{{ if $i }}, {{ end }}{{ $one.Labels.scope }}{{ else }}a node{{ end }} cannot use etcd, although etcd works'
           description: |-
             On Talos:
-            Check its client certificate for etcd, its `--etcd-servers`, and the firewall on port 2379.
+            Check its client certificate for etcd, its `--etcd-servers`, and the firewall on etcd's client port.
             See its log. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
-            Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on port 2379.
+            Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on etcd's client port.
             See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-cannot-use-etcd
 
@@ -752,8 +776,8 @@ groups:
             See why it stopped. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
             See its log on NODE, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.
-            If there is no container, see why: `journalctl -u kubelet -n 100 --no-pager`.
-            If it ends again and again, see whether a disk is nearly full: `df -h`. On k3s, read `journalctl -u k3s -n 100 --no-pager`.
+            If the log names no cause, check the services and the disk: `systemctl is-active kubelet containerd`, `df -h`. Then read `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.
+            When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#apiserver-down
 
       - alert: ControlPlaneApiserverHung
@@ -857,9 +881,9 @@ groups:
             On Talos:
             See why. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
-            See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`.
-            See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
-            If there is no container, see why: `journalctl -u kubelet -n 100 --no-pager`.
+            See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.
+            If the log names no cause, see whether both services run: `systemctl is-active kubelet containerd`. If one does not, see why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#controller-manager-down
 
       - alert: ControlPlaneSchedulerCrashLooping
@@ -878,9 +902,9 @@ groups:
             On Talos:
             See why. Find the ID: `talosctl -n ADDRESS containers -k`. Then: `talosctl -n ADDRESS logs -k ID`.
             Without Talos:
-            See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-scheduler$'`.
-            See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
-            If there is no container, see why: `journalctl -u kubelet -n 100 --no-pager`.
+            See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-scheduler$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-scheduler$')`.
+            If the log names no cause, see whether both services run: `systemctl is-active kubelet containerd`. If one does not, see why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.
+            When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.
           runbook_url: http://127.0.0.1:9870/findings#scheduler-down
 
       - alert: ControlPlaneVipSplit
@@ -889,13 +913,23 @@ groups:
           summary: '{{ $labels.cluster }}: several nodes answer at the virtual address (VIP)'
           description: |-
             On Talos:
-            Find the nodes that hold it: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep VIP/`.
+            Find the nodes that hold it: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
             Check that they reach etcd and each other's API servers.
             Without Talos:
             See which node holds the address. On each: `ip address | grep -F ' VIP/'`.
             keepalived: check that VRRP passes between them: `tcpdump -ni any proto 112`.
             kube-vip: `kubectl -n kube-system get lease plndr-cp-lock` names the right node. Remove the address from the other.
           runbook_url: http://127.0.0.1:9870/findings#vip-split
+
+      - alert: ControlPlaneLoadBalancerDown
+        expr: defib:incident{root="load-balancer-down"}
+        annotations:
+          summary: '{{ $labels.cluster }}: the load balancer in front of the API servers does not work'
+          description: |-
+            Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
+            Check the load balancer and its backends. With HAProxy and keepalived, on each of their hosts: `systemctl status haproxy keepalived`.
+            Check that the endpoint, VIP, still points to it.
+          runbook_url: http://127.0.0.1:9870/findings#load-balancer-down
 
       - alert: ControlPlaneVipLost
         expr: defib:incident{root="vip-lost"}
@@ -904,12 +938,12 @@ groups:
           description: |-
             On Talos:
             Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
-            See which node holds the address: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep VIP/`.
+            See which node holds the address: `talosctl -n ADDRESS,ADDRESS,ADDRESS get addresses | grep -F ' VIP/'`.
             If one does, check its network. If none does, see why: `talosctl -n ADDRESS,ADDRESS,ADDRESS logs controller-runtime`, or the log of kube-vip.
             Without Talos:
             Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
             See which node holds the address. On each: `ip address | grep -F ' VIP/'`.
-            If none does, see the log of what moves it: `crictl logs --tail 50 $(crictl ps -l -q --name kube-vip)` or `journalctl -u keepalived -n 50`.
+            If none does, see the log of what moves it: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.
           runbook_url: http://127.0.0.1:9870/findings#vip-lost
 
       - alert: ControlPlaneVipRefuses
@@ -933,5 +967,5 @@ groups:
             Without Talos:
             Use a node's own address for now: `kubectl -s https://ADDRESS:6443 get nodes`.
             See which node holds the address. On each: `ip address | grep -F ' VIP/'`.
-            Let another node take it. There: `crictl stop --timeout 10 $(crictl ps -q --name kube-vip)` or `systemctl stop keepalived`. Start keepalived again when the API server there is ready.
+            Let another node take it. There: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again when the API server there is ready.
           runbook_url: http://127.0.0.1:9870/findings#vip-on-sick-node
