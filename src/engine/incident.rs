@@ -133,6 +133,14 @@ impl Incidents {
         Incidents { left, last, ..Incidents::default() }
     }
 
+    /// Continues the numbers of a renamed cluster. If it has no incidents of its own, it takes the open ones, too.
+    pub fn inherit(&mut self, last: u64, left: Vec<OpenIncident>) {
+        self.last = self.last.max(last);
+        if self.known.is_empty() {
+            self.left = left;
+        }
+    }
+
     /// Forgets all observations. The open incidents are kept as after a restart of defib.
     pub fn begin_anew(&mut self) {
         let mut left = std::mem::take(&mut self.left);

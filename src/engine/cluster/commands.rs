@@ -128,6 +128,7 @@ impl Cluster {
         self.past.breaker = Breaker::restored(seed.harm);
         self.past.escalations = Escalations::restored(seed.left);
         self.runs.last = self.runs.last.max(seed.last_run);
+        self.incidents.inherit(seed.last_incident, seed.incidents);
     }
 
     /// Takes the commands since the last poll, and ends a pause whose time is over.
