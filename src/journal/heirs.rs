@@ -10,11 +10,14 @@
 //!   that is new at that time inherits from it.
 //! - A machine shows its UUID only when it answers. If the journal knows that UUID under another name, [`recognise`]
 //!   finds the heir then.
+//! - In an older journal without addresses, a name alone is not certain (`matching`).
 //! - Where two answers are possible, both bind.
 //!
-//! Left out: incidents and routes, which begin anew under a new name.
+//! Incidents, messages and logs can have only one owner. They follow a cluster that was only renamed
+//! ([`Heirs::renamed`]). Left out: routes, which begin anew under a new name.
 
 mod inherit;
+mod matching;
 pub(super) mod table;
 mod uuid;
 
@@ -22,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use inherit::inherit;
 pub(super) use inherit::number;
+use matching::Matching;
 use serde::{Deserialize, Serialize};
 pub use uuid::recognise;
 
@@ -57,6 +61,9 @@ pub struct Heirs {
     pub left: Vec<String>,
     /// Who continues whom.
     pub heirs: Vec<Heir>,
+    /// The new name of each cluster that was only renamed, by its earlier name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub renamed: BTreeMap<String, String>,
 }
 
 /// A cluster that continues an earlier one. Both may have the same name.
@@ -83,6 +90,29 @@ impl Heirs {
     /// The clusters whose pauses, limits or stops may have changed.
     pub fn clusters(&self) -> impl Iterator<Item = &String> {
         self.heirs.iter().flat_map(|heir| [&heir.from, &heir.to]).chain(&self.joined)
+    }
+
+    /// A cluster or a node was renamed.
+    #[must_use]
+    pub fn has_renames(&self) -> bool {
+        !self.renamed.is_empty() || self.renamed_nodes().next().is_some()
+    }
+
+    /// The nodes that were only renamed: the current name of the cluster, the node's earlier name, and its new name.
+    pub fn renamed_nodes(&self) -> impl Iterator<Item = (&str, &str, &str)> {
+        let same = self.heirs.iter().filter(|heir| *self.renamed.get(&heir.from).unwrap_or(&heir.from) == heir.to);
+        same.flat_map(|heir| {
+            heir.nodes.iter().filter_map(|(was, names)| match names.as_slice() {
+                [is] if is != was => Some((heir.to.as_str(), was.as_str(), is.as_str())),
+                _ => None,
+            })
+        })
+    }
+
+    /// Moves the values of renamed clusters to their new names.
+    pub fn rename_keys<T>(&self, by_cluster: &mut BTreeMap<String, T>) {
+        let moved: Vec<_> = self.renamed.iter().map(|(from, to)| (to, by_cluster.remove(from))).collect();
+        by_cluster.extend(moved.into_iter().filter_map(|(to, value)| Some((to.clone(), value?))));
     }
 }
 
@@ -122,18 +152,23 @@ pub fn follow(known: &[Machine], watched: &[Machine], last_run: u64) -> (Heirs, 
     let joined: Vec<&str> = after.keys().copied().filter(|name| !known.is_empty() && !was_watched(name)).collect();
     let unexplained: Vec<&str> = joined.iter().copied().filter(|to| !sure.iter().any(|all| all.contains(to))).collect();
     let nodes_of = |name: &str| after.get(name).into_iter().flatten().copied();
+    let matching = Matching::new(&before, &after, &unexplained);
 
     let (mut heirs, mut absent) = (Vec::new(), Vec::new());
     for ((&from, nodes), sure) in before.iter().zip(&sure) {
         let may_be = |to: &&str| was_watched(from) || nodes_of(to).any(|is| nodes.iter().any(|was| was.is(is)));
-        let doubtful = unexplained.iter().copied().filter(|_| sure.is_empty()).filter(may_be);
+        let doubtful = match matching.lacks_addresses(from) {
+            true => matching.possible_heirs(from),
+            false => unexplained.iter().copied().filter(|_| sure.is_empty()).filter(may_be).collect(),
+        };
         let stays = |was: &Machine| sure.iter().flat_map(|to| nodes_of(to)).any(|is| was.is(is));
         let heir = |to: &str| {
             let is_new = |is: &&Machine| !nodes.iter().copied().chain(own(&before, to)).any(|was| was.is(is));
             let new: Vec<&Machine> = nodes_of(to).filter(is_new).collect();
             let named = nodes.iter().filter(|was| !was.node.is_empty());
-            let nodes = named.map(|was| (was.node.clone(), heirs_of(was, nodes_of(to), &new, stays(was))));
-            Heir { from: from.to_owned(), to: to.to_owned(), sure: !sure.is_empty(), nodes: nodes.collect() }
+            let sure = sure.contains(to);
+            let nodes = named.map(|was| (was.node.clone(), heirs_of(was, nodes_of(to), &new, sure && stays(was))));
+            Heir { from: from.to_owned(), to: to.to_owned(), sure, nodes: nodes.collect() }
         };
         let found: Vec<Heir> = sure.iter().copied().chain(doubtful).map(heir).collect();
         if !found.iter().all(Heir::changes_nothing) {
@@ -148,7 +183,8 @@ pub fn follow(known: &[Machine], watched: &[Machine], last_run: u64) -> (Heirs, 
     let absent = absent.into_iter().take(ABSENT_MAX).map(|(_, one)| Machine { watched: false, ..one });
     let left = before.keys().filter(|name| was_watched(name) && !after.contains_key(*name));
     let (joined, left) = (joined.iter().map(ToString::to_string).collect(), left.map(ToString::to_string).collect());
-    (Heirs { last_run, joined, left, heirs }, with_identities(known, watched).chain(absent).collect())
+    let renamed = matching.renamed(&owners);
+    (Heirs { last_run, joined, left, heirs, renamed }, with_identities(known, watched).chain(absent).collect())
 }
 
 /// A node without a host name keeps the one that is known for its address, or else for its name. It has the UUIDs that

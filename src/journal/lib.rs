@@ -31,6 +31,7 @@ mod reader;
 pub mod recording;
 pub mod records;
 mod remembered;
+mod renames;
 pub mod restore;
 mod row;
 mod schema;
@@ -50,6 +51,7 @@ pub use mark::two_journals;
 pub use notice::{Delivered, Event, Notice, Seen};
 pub use reader::{Bad, Page, Reader, Wanted};
 pub use remembered::Memory;
+pub use renames::{Renames, StoredName};
 pub use row::{Ended, IntentRow, NewRecord, Outcome, RECORD_VERSION, RecordRow, WriteBatch};
 pub use store::{Journal, Opened};
 

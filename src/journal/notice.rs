@@ -16,6 +16,9 @@ pub struct Notice {
     pub event: Event,
     /// The cluster.
     pub cluster: String,
+    /// The cluster's name when the outage began, if it was renamed since. It identifies the alert at a receiver.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub renamed_from: Option<String>,
     /// The id of the outage, which all its messages share: the incident with which it began.
     pub thread: String,
     /// When the outage began, Unix milliseconds.
@@ -98,6 +101,12 @@ pub struct Delivered {
 }
 
 impl Notice {
+    /// The cluster's name when the outage began.
+    #[must_use]
+    pub fn original_cluster(&self) -> &str {
+        self.renamed_from.as_deref().unwrap_or(&self.cluster)
+    }
+
     /// The outage is over, or it was a test.
     #[must_use]
     pub fn ends(&self) -> bool {

@@ -15,6 +15,7 @@ use super::days::{self, Day};
 use super::error::JournalError;
 use super::heirs::{Machine, table};
 use super::mark::Mark;
+use super::renames::{Renames, StoredName};
 use super::row::{self, INTENT_READ, IntentRow, RECORD_READ, RecordRow};
 use super::schema;
 
@@ -22,6 +23,8 @@ use super::schema;
 const ROWS_MAX: usize = 100_000;
 /// Unreadable rows are counted, and the newest of them are named, up to this number.
 const BAD_NAMED_MAX: usize = 5;
+/// The most names of one cluster whose rows are selected. SQLite limits the depth of a condition.
+const NAMES_MAX: usize = 200;
 /// How long a reader waits for a writer's checkpoint or recovery.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -74,12 +77,15 @@ impl Bad {
 /// A selection of records.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Wanted<'a> {
-    /// Only of this cluster. `None`: of all.
+    /// Only of this cluster, also under its earlier names. The rows then have its current name. `None`: of all, with
+    /// the names that they were stored under.
     pub cluster: Option<&'a str>,
     /// Also the records of the program itself, which belong to no cluster.
     pub own_life: bool,
     /// Only of these kinds. Empty: of all.
     pub kinds: &'a [&'a str],
+    /// Not of these kinds.
+    pub except: &'a [&'a str],
     /// Only since this time, Unix milliseconds. The last record of these kinds before that time is added, because it
     /// shows the state at that time.
     pub since: Option<(i64, &'a [&'a str])>,
@@ -89,15 +95,33 @@ pub struct Wanted<'a> {
 
 impl Wanted<'_> {
     /// The selection as a condition of SQL, with its values.
-    fn filter(&self, kinds: &[&str]) -> (String, Vec<Value>) {
+    fn condition(&self, renames: &Renames) -> (String, Vec<Value>) {
+        let (mut filter, mut values) = self.filter(self.kinds, renames);
+        if let Some((since_ms, states)) = self.since {
+            let (before, more) = self.filter(states, renames);
+            let last = format!("SELECT seq FROM record WHERE {before} AND at_ms < ? ORDER BY seq DESC LIMIT 1");
+            filter.push_str(&format!(" AND seq >= coalesce(({last}), 0)"));
+            values.extend(more);
+            values.push(Value::Integer(since_ms));
+        }
+        (filter, values)
+    }
+
+    /// The same for these kinds, without `since`.
+    fn filter(&self, kinds: &[&str], renames: &Renames) -> (String, Vec<Value>) {
         let mut filter = String::from("1");
         let mut values: Vec<Value> = Vec::new();
         if let Some(cluster) = self.cluster {
-            filter.push_str(if self.own_life { " AND cluster IN (?, '')" } else { " AND cluster = ?" });
-            values.push(Value::Text(cluster.to_owned()));
+            filter.push_str(if self.own_life { " AND (cluster = ''" } else { " AND (0" });
+            for StoredName { name, after, before } in renames.stored_names(cluster).into_iter().take(NAMES_MAX) {
+                filter.push_str(" OR (cluster = ? AND seq > ? AND seq < ?)");
+                values.extend([Value::Text(name), Value::Integer(after), Value::Integer(before)]);
+            }
+            filter.push(')');
         }
-        if !kinds.is_empty() {
-            filter.push_str(&format!(" AND kind IN ({})", vec!["?"; kinds.len()].join(", ")));
+        for (test, kinds) in [("IN", kinds), ("NOT IN", self.except)].into_iter().filter(|(_, kinds)| !kinds.is_empty())
+        {
+            filter.push_str(&format!(" AND kind {test} ({})", vec!["?"; kinds.len()].join(", ")));
             values.extend(kinds.iter().map(|kind| Value::Text((*kind).to_owned())));
         }
         if let Some(until_ms) = self.until_ms {
@@ -167,19 +191,36 @@ impl Reader {
     /// # Errors
     /// The error of SQLite.
     pub fn recent(&self, limit: usize, wanted: &Wanted<'_>) -> Result<Page<RecordRow>, JournalError> {
-        let (mut filter, mut values) = wanted.filter(wanted.kinds);
-        if let Some((since_ms, states)) = wanted.since {
-            let (before, more) = wanted.filter(states);
-            filter.push_str(&format!(
-                " AND seq >= coalesce((SELECT seq FROM record WHERE {before} AND at_ms < ? ORDER BY seq DESC LIMIT 1), 0)"
-            ));
-            values.extend(more);
-            values.push(Value::Integer(since_ms));
-        }
+        let renames = if wanted.cluster.is_some() { self.renames()? } else { Renames::default() };
+        let (filter, values) = wanted.condition(&renames);
         let limit = limit.min(ROWS_MAX);
         let columns = self.columns(RECORD_READ);
         let query = format!("SELECT {columns} FROM record WHERE {filter} ORDER BY seq DESC LIMIT {limit}");
-        self.page(&query, values, |row| row::record(row).map(|record| (record, true)))
+        let mut page = self.page(&query, values, |row| row::record(row).map(|record| (record, true)))?;
+        page.rows.iter_mut().for_each(|row| renames.apply(row));
+        Ok(page)
+    }
+
+    /// The number of records in a selection, with the unreadable ones.
+    ///
+    /// # Errors
+    /// The error of SQLite.
+    pub fn count(&self, wanted: &Wanted<'_>) -> Result<u64, JournalError> {
+        let (filter, values) = wanted.condition(&self.renames()?);
+        let query = format!("SELECT count(*) FROM record WHERE {filter}");
+        let count = self.connection.query_row(&query, params_from_iter(values), |row| row.get(0));
+        count.map(i64::unsigned_abs).map_err(JournalError::sqlite("read", &self.file))
+    }
+
+    /// The renames of clusters. Unreadable rows are left out.
+    ///
+    /// # Errors
+    /// The error of SQLite.
+    pub fn renames(&self) -> Result<Renames, JournalError> {
+        let columns = self.columns(RECORD_READ);
+        let query = format!("SELECT {columns} FROM record WHERE kind = 'heirs' ORDER BY seq DESC LIMIT {ROWS_MAX}");
+        let page = self.page(&query, Vec::new(), |row| row::record(row).map(|record| (record, true)))?;
+        Ok(Renames::new(page.rows.into_iter().rev()))
     }
 
     /// The record with this number. The page is empty if there is none, and counts an unreadable one as bad.

@@ -106,7 +106,12 @@ pub(super) fn migrate(connection: &mut Connection, file: &Path) -> Result<(), Jo
         };
         step(connection).map_err(JournalError::sqlite("migrate", file))?;
     }
-    add_uuids(connection).map_err(JournalError::sqlite("migrate", file))
+    add_uuids(connection).and_then(|()| index_heirs(connection)).map_err(JournalError::sqlite("migrate", file))
+}
+
+/// Every reader of a cluster's rows needs the renames. Older programs keep the index up to date without knowing it.
+fn index_heirs(connection: &Connection) -> rusqlite::Result<()> {
+    connection.execute_batch("CREATE INDEX IF NOT EXISTS record_heirs ON record (seq) WHERE kind = 'heirs'")
 }
 
 /// Format 4 exists with and without this column. It needs no format of its own, because a program that does not know

@@ -105,6 +105,22 @@ fn the_pause_and_the_limits_of_each_released_version_bind_renamed_or_not() {
 }
 
 #[test]
+fn a_name_that_is_reused_during_an_upgrade_takes_nothing_from_the_renamed_cluster() {
+    let stage = Stage::new();
+    released(&stage, "bdcaaef6");
+    edit(&stage, "name: prod", "name: lab-old");
+    edit(&stage, "name: cp1", "name: cp2");
+    stage.configure("  - { name: lab, nodes: [{ name: new, address: 127.0.0.2 }] }\n");
+    for _ in 0..2 {
+        let daemon = stage.daemon();
+        let binds = binds(&stage, "lab-old", ("restart-apiserver", "cp2"));
+        assert_eq!(binds, ("change of disks in rack 2".into(), 1.into()));
+        assert_eq!(stage.json(&["report", "I-1", "--cluster", "lab-old", "--output", "json"]).1["incident"], "I-1");
+        assert_eq!(daemon.end().1, 0);
+    }
+}
+
+#[test]
 fn a_reload_and_a_restart_keep_what_binds_under_every_new_name() {
     let stage = Stage::new();
     released(&stage, "bdcaaef6");

@@ -40,6 +40,7 @@ pub fn inherit(saved: &mut Saved, row: &Heirs) {
             what_allows(saved, &before, heir, row);
         }
     }
+    continue_incidents(saved, row);
     for cluster in &row.left {
         saved.paused_with_all.remove(cluster);
     }
@@ -51,6 +52,16 @@ pub fn inherit(saved: &mut Saved, row: &Heirs) {
     {
         longer(&mut saved.pauses, cluster, pause);
         longer(&mut saved.paused_with_all, cluster, pause);
+    }
+}
+
+/// Open incidents stay open under a cluster's new name, and no number is used twice.
+fn continue_incidents(saved: &mut Saved, row: &Heirs) {
+    row.rename_keys(&mut saved.incidents);
+    let before = saved.last_incident.clone();
+    for (to, used) in row.renamed.iter().filter_map(|(from, to)| Some((to, before.get(from)?))) {
+        let last = saved.last_incident.entry(to.clone()).or_default();
+        *last = (*used).max(*last);
     }
 }
 

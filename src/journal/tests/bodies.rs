@@ -79,7 +79,8 @@ fn heirs() -> impl Strategy<Value = heirs::Heirs> {
     let heir = any::<(String, String, bool, String)>();
     (any::<(u64, Vec<String>, Vec<String>)>(), heir).prop_map(|((last_run, joined, left), (from, to, sure, node))| {
         let heir = heirs::Heir { from, to, sure, nodes: [(node.clone(), vec![node])].into() };
-        heirs::Heirs { last_run, joined, left, heirs: vec![heir] }
+        let renamed = [(heir.from.clone(), heir.to.clone())].into();
+        heirs::Heirs { last_run, joined, left, heirs: vec![heir], renamed }
     })
 }
 

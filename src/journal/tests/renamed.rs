@@ -116,6 +116,54 @@ fn what_binds_follows_a_name_or_an_address_and_in_doubt_both() {
 }
 
 #[test]
+fn in_a_journal_without_addresses_a_name_alone_is_not_certain() {
+    let reused = "a paused 2, old paused 2, a/x R-1, old/x R-1";
+    for (after, binds, history_of) in [
+        ("a/x@1 b/y@2 new/n@3", "a paused 2, a/x R-1", "a"),
+        ("c/x@1 b/y@2", "a paused 2, c paused 2, a/x R-1, c/x R-1", "c"),
+        // The name is reused.
+        ("old/x@1 a/x@3 b/y@2", reused, "a"),
+        ("old/x@1 a/n@3 b/y@2", "a paused 2, old paused 2, a/n R-1, a/x R-1, old/x R-1", "old"),
+        // The names are swapped.
+        ("b/x@1 a/y@2", "a paused 2, b paused 2, a/x R-1, a/y R-1, b/x R-1", "b"),
+    ] {
+        let folder = folder();
+        let mut host = Host { opened: Some(open(folder.path())), folder };
+        host.pause("a", 2, false).ran("a", "x", "R-1", "reboot");
+        let migrated = "INSERT INTO machine (cluster, node, watched) VALUES ('a', 'x', 1), ('b', 'y', 1)";
+        rusqlite::Connection::open(host.folder.path().join("journal.sqlite")).unwrap().execute(migrated, []).unwrap();
+        host.watch(after);
+        assert_eq!(host.binds(), binds, "{after}");
+        let runs = Reader::open(host.folder.path()).unwrap().recent_records(9, Some(history_of), &["run"]).unwrap();
+        assert_eq!(runs.rows.len(), 1, "{after}");
+    }
+}
+
+#[test]
+fn rows_and_incident_numbers_follow_the_machines_of_a_renamed_cluster() {
+    for (changes, name) in [
+        (&["b/x@1 z/x@9"][..], "b"),
+        (&["b/x@1 z/x@9", "c/n@1 z/x@9", "a/n@1 z/x@9"], "a"),
+        (&["old/x@1 a/x@2 z/x@9"], "old"),
+        (&["z/x@1 a/x@9"], "z"),
+        // A merged cluster and a replaced cluster keep their rows.
+        (&["z/n@1 z/x@9"], "a"),
+        (&["b/x@2 z/x@9"], "a"),
+    ] {
+        let mut host = Host::new("a/x@1 z/x@9");
+        host.row("a", "incident", json!({"incident": "I-7"})).row("z", "incident", json!({"incident": "I-2"}));
+        for change in changes {
+            host.watch(change);
+        }
+        let reader = Reader::open(host.folder.path()).unwrap();
+        let rows = ["a", "b", "c", "old", "z"].map(|name| reader.recent_records(9, Some(name), &["incident"]).unwrap());
+        let rows = rows.iter().flat_map(|page| &page.rows).filter(|row| row.json["incident"] == "I-7");
+        assert_eq!(rows.map(|row| &row.cluster).collect::<Vec<_>>(), [name], "{changes:?}");
+        assert_eq!(host.restart().last_incident[name], 7, "{changes:?}");
+    }
+}
+
+#[test]
 fn names_may_change_again_and_what_was_ended_stays_ended() {
     let mut host = Host::new("a/x@1");
     host.pause("a", 2, false).ran("a", "x", "R-7", "reboot").harm("a", "x");

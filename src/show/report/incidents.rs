@@ -21,8 +21,10 @@ const AFTER_MS: i64 = 15 * 60 * 1_000;
 /// An incident of the journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
-    /// Its cluster.
+    /// The current name of its cluster.
     pub cluster: String,
+    /// The names that its cluster had during the incident, the oldest first.
+    pub stored_names: Vec<String>,
     /// Its id.
     pub id: String,
     /// The number of its newest row.
@@ -56,14 +58,22 @@ pub fn all(
     cluster: Option<&str>,
     nodes: impl Fn(&str) -> Option<usize>,
 ) -> Result<(Vec<Known>, Bad), JournalError> {
-    let page = reader.recent_records(INCIDENT_ROWS, cluster, &["incident"])?;
+    let mut page = reader.recent_records(INCIDENT_ROWS, cluster, &["incident"])?;
+    let renames = reader.renames()?;
+    if cluster.is_none() {
+        page.rows.iter_mut().for_each(|row| renames.apply(row));
+    }
     let mut all: Vec<Known> = Vec::new();
     for (name, past) in Past::of(page.rows.iter().rev()).clusters {
         let nodes = nodes(&name).unwrap_or(usize::MAX);
+        let stored_names = renames.stored_names(&name);
         for (id, rows) in &past.incident_rows {
             let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { continue };
+            let during =
+                stored_names.iter().rev().filter(|stored| stored.after < last.seq && first.seq < stored.before);
             all.push(Known {
                 cluster: name.clone(),
+                stored_names: during.map(|stored| stored.name.clone()).collect(),
                 id: id.clone(),
                 seq: last.seq,
                 first_ms: first.at_ms,
