@@ -175,7 +175,13 @@ impl Past {
                     (gone.route, gone.harms) = (None, BTreeMap::new());
                 }
             }
-            Body::Heirs(all) => self.inherit(&all.heirs),
+            Body::Heirs(all) => {
+                self.inherit(&all.heirs);
+                // The engine reports its findings again under the new name.
+                for name in all.renamed.values() {
+                    self.clusters.entry(name.clone()).or_default().begin_anew(row.at_ms);
+                }
+            }
             _ if cluster.is_empty() => {}
             _ => {
                 let acted = match body {

@@ -44,7 +44,7 @@ pub(super) fn post(notice: &Notice, now: UnixMs) -> Post {
         json!({
             "labels": {
                 "alertname": "ControlPlane",
-                "cluster": notice.cluster,
+                "cluster": notice.original_cluster(),
                 "incident": notice.thread,
                 "severity": severity,
             },

@@ -83,7 +83,7 @@ impl Outbox {
                 let _ = queue.try_send(notice);
             }
             let repeats = to.kind == Kind::Alertmanager;
-            let open = open.iter().filter(|_| repeats).map(|one| (one.cluster.clone(), one.clone()));
+            let open = open.iter().filter(|_| repeats).map(|one| (alert_key(one), one.clone()));
             let mut task = JoinSet::new();
             task.spawn(deliver(to.clone(), waiting, open.collect(), self.journal.clone(), self.clock));
             if to.seen_url.is_some() {
@@ -155,6 +155,11 @@ fn left(rows: &[RecordRow], to: &str) -> Option<Vec<Notice>> {
     known.then_some(left)
 }
 
+/// Identifies the alert of an outage, also after its cluster was renamed.
+fn alert_key(notice: &Notice) -> String {
+    format!("{}/{}", notice.original_cluster(), notice.thread)
+}
+
 /// Sends messages in order. Alertmanager gets each alert again and again until it is over.
 async fn deliver(
     to: Receiver,
@@ -174,9 +179,9 @@ async fn deliver(
                 until_taken(&to, &notice, &net, clock).await;
                 keep(&journal, vec![delivered(&to.name, &notice.key, clock)]).await;
                 if notice.ends() {
-                    open.remove(&notice.cluster);
+                    open.remove(&alert_key(&notice));
                 } else if to.kind == Kind::Alertmanager {
-                    open.insert(notice.cluster.clone(), notice);
+                    open.insert(alert_key(&notice), notice);
                 }
             }
             _ = again.tick() => for notice in open.values() {
