@@ -54,6 +54,7 @@ use crate::hub::Hub;
 use crate::journal::body::{Start, Text};
 use crate::journal::{Body, JournalError, NewRecord, WriteBatch};
 use crate::lifeline::Lifelines;
+use crate::logs::Folder;
 use crate::metrics;
 use crate::shown::causes;
 use crate::web::{self, Listening};
@@ -196,7 +197,7 @@ async fn round(
     (lifelines, listening): (Lifelines, Option<Listening>),
     mut ends: Ends,
 ) -> Result<Left, DaemonError> {
-    let Kept { clock, journal, mut binding, watched, interrupted, unended, damaged, lived_until_ms } = kept;
+    let Kept { clock, journal, mut binding, watched, heirs, interrupted, unended, damaged, lived_until_ms } = kept;
     let without_journal = journal.as_ref().err().map(|error| causes(error));
     if let Some(why) = &without_journal {
         tracing::error!("observing only, nothing will be started: {why}");
@@ -237,6 +238,7 @@ async fn round(
     };
     let Program { hub, mut questions, mut answered, mut driver, begins, _served } = Program::new(parts, outside)?;
     driver.ports.append(watched);
+    logs::move_folders(&Folder::beside(&config.journal), &heirs);
     if without_journal.is_none() {
         tokio::spawn(own::live(config.journal.clone()));
     }

@@ -21,7 +21,7 @@ use super::ports::Live;
 use crate::config::{Cluster, Config, Node};
 use crate::driver::Driver;
 use crate::journal::heirs::{self, Heir, Heirs, Machine};
-use crate::journal::{WriteBatch, restore};
+use crate::journal::{Body, WriteBatch, records, restore};
 
 /// The pauses, limits and stops of all clusters, and the machines to which they belong.
 pub(super) struct Binding {
@@ -109,14 +109,25 @@ fn machines(cluster: &Cluster) -> impl Iterator<Item = Machine> {
 }
 
 impl<O: Outside> Driver<Live<O>> {
-    /// Goes on with another configuration. No run is under way in the clusters that have `moved`.
-    pub(super) fn reload(&mut self, config: &Config, settings: &Settings, moved: &BTreeSet<ClusterId>, now: Now) {
+    /// Goes on with another configuration. No run is under way in the clusters that have `moved`. Returns the heirs.
+    pub(super) fn reload(
+        &mut self,
+        config: &Config,
+        settings: &Settings,
+        moved: &BTreeSet<ClusterId>,
+        now: Now,
+    ) -> Heirs {
         let (heirs, batch) = self.ports.binding.follow(config, now);
         self.ports.append(batch);
         // Any other cluster has the same machines as before, so it has only handed something down.
         let changed = |id: &&ClusterId| moved.contains(*id) || self.status(id).is_none();
         let changed: BTreeSet<ClusterId> = heirs.clusters().filter(changed).cloned().collect();
         self.bind(settings, (moved, &changed), now);
+        if heirs.has_renames() {
+            // The threads for messages and logs follow the new names.
+            self.ports.hub.tell(&records::life(Body::Heirs(heirs.clone()), now.wall));
+        }
+        heirs
     }
 
     /// Gives the engine the settings, and what now binds the clusters that have `changed`.

@@ -6,7 +6,7 @@ use super::DaemonError;
 use super::binding::Binding;
 use crate::clock::{self, Clock};
 use crate::config::Config;
-use crate::journal::heirs::Machine;
+use crate::journal::heirs::{Heirs, Machine};
 use crate::journal::{Journal, JournalError, Opened, Reader, WriteBatch, alive, restore};
 
 /// What lasts between processes: the journal, or why there is none, and what it remembers of earlier processes.
@@ -16,6 +16,8 @@ pub(super) struct Kept {
     pub(super) binding: Binding,
     /// Tells the journal the machines of the configuration. `binding` has them already.
     pub(super) watched: WriteBatch,
+    /// What has changed since the configuration of the earlier process.
+    pub(super) heirs: Heirs,
     /// The steps that were under way when an earlier process ended.
     pub(super) interrupted: Vec<String>,
     /// The runs that an earlier process began without writing their end, as `cluster/run`.
@@ -49,9 +51,9 @@ impl Kept {
         clock: Clock,
     ) -> Kept {
         let mut binding = Binding::new(saved, known, clock.now());
-        let (_, watched) = binding.follow(config, clock.now());
+        let (heirs, watched) = binding.follow(config, clock.now());
         let (interrupted, unended) = (Vec::new(), Vec::new());
-        Kept { clock, journal, binding, watched, interrupted, unended, damaged: None, lived_until_ms: None }
+        Kept { clock, journal, binding, watched, heirs, interrupted, unended, damaged: None, lived_until_ms: None }
     }
 
     /// Reads what an open journal remembers, and logs what an operator should know about it.

@@ -1,16 +1,21 @@
 //! Receives the machines' logs on a thread of its own. Tells the receiver which node has which address, and has the
 //! lines around each incident kept.
 
+mod rename;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
+pub(super) use self::rename::move_folders;
 use super::DaemonError;
 use super::reload::Loaded;
 use super::thread::Thread;
 use crate::config::{Cluster, Config};
 use crate::hub::Hub;
+use crate::journal::Body;
+use crate::journal::heirs::Heirs;
 use crate::logs::{Folder, Incident, Keeper, Receiver, Senders};
 use crate::observe::worker_addresses;
 
@@ -18,32 +23,57 @@ use crate::observe::worker_addresses;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts the thread, if `logs` is configured. `loaded`: the configuration, and every later one.
-pub(super) fn start(loaded: watch::Receiver<Arc<Loaded>>, hub: &Arc<Hub>) -> Result<Option<Thread>, DaemonError> {
+pub(super) fn start(mut loaded: watch::Receiver<Arc<Loaded>>, hub: &Arc<Hub>) -> Result<Option<Thread>, DaemonError> {
     let first = Arc::clone(&loaded.borrow());
     let Some(logs) = first.config.logs else { return Ok(None) };
     let (folder, senders, hub) = (Folder::beside(&first.config.journal), Senders::default(), Arc::clone(hub));
     tell(&senders, &first.config, &hub);
-    let keeper = Keeper::new(folder.clone(), logs.bytes_max);
-    let receiver = Receiver::new(logs, folder, senders.clone(), hub.clock());
     let work = async move {
-        let receives = tokio::spawn(receiver.run());
-        follow(loaded, &hub, &senders, keeper).await;
-        receives.abort();
+        let mut revision = 0;
+        loop {
+            let keeper = Keeper::new(folder.clone(), logs.bytes_max);
+            let receives = tokio::spawn(Receiver::new(logs, folder.clone(), senders.clone(), hub.clock()).run());
+            let renames = follow(&mut loaded, (&hub, &mut revision), &senders, keeper).await;
+            receives.abort();
+            let Some(renames) = renames else { return };
+            // Senders connect again by themselves.
+            let _ = receives.await;
+            renames.iter().for_each(|heirs| move_folders(&folder, heirs));
+            tell(&senders, &Arc::clone(&loaded.borrow()).config, &hub);
+        }
     };
     Thread::start("logs", work).map(Some).map_err(DaemonError::Logs)
 }
 
-async fn follow(loaded: watch::Receiver<Arc<Loaded>>, hub: &Hub, senders: &Senders, mut keeper: Keeper) {
-    let mut failed = false;
+/// Runs until a reload renames a cluster or a node, and returns the renames after the hub's `revision`.
+async fn follow(
+    loaded: &mut watch::Receiver<Arc<Loaded>>,
+    (hub, revision): (&Hub, &mut u64),
+    senders: &Senders,
+    mut keeper: Keeper,
+) -> Option<Vec<Heirs>> {
+    let (mut failed, mut current) = (false, Arc::clone(&loaded.borrow()));
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let loaded = Arc::clone(&loaded.borrow());
-        tell(senders, &loaded.config, hub);
-        let open: Vec<Incident> = loaded.config.clusters.iter().flat_map(|cluster| incidents(cluster, hub)).collect();
+        if let Ok(changed) = tokio::time::timeout(LOOK_EVERY, loaded.changed()).await {
+            changed.ok()?;
+            current = Arc::clone(&loaded.borrow());
+            let mut renames = Vec::new();
+            for (newest, record) in hub.records_after(*revision) {
+                *revision = newest;
+                if let Body::Heirs(heirs) = &record.body {
+                    renames.push(heirs.clone());
+                }
+            }
+            if !renames.is_empty() {
+                return Some(renames);
+            }
+        }
+        tell(senders, &current.config, hub);
+        let open: Vec<Incident> = current.config.clusters.iter().flat_map(|cluster| incidents(cluster, hub)).collect();
         let now_ms = hub.clock().now().wall.0;
         // The first copy reads ten minutes of every node, and UDP does not wait for that.
         let keeps = tokio::task::spawn_blocking(move || (keeper.keep(&open, now_ms), keeper));
-        let Ok((kept, same)) = keeps.await else { return };
+        let (kept, same) = keeps.await.ok()?;
         if let (Err(error), false) = (&kept, failed) {
             tracing::error!(%error, "the log lines of an incident cannot be kept");
         }

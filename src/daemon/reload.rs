@@ -16,6 +16,7 @@ use defib_engine::saved::Saved;
 use defib_engine::time::Now;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::logs::move_folders;
 use super::ports::Live;
 use super::real::Real;
 use super::thread::Thread;
@@ -26,6 +27,7 @@ use crate::config::{Cluster, Config, Receiver};
 use crate::driver::Driver;
 use crate::hub::{Hub, Reload};
 use crate::journal::{Body, Journal, body};
+use crate::logs::Folder;
 use crate::yaml::Problems;
 use crate::{compose, faults, file, keys, metrics, notify, playbook};
 
@@ -206,7 +208,12 @@ impl Running {
         driver.ports.settle(settled(config, &settings, self.without_journal.clone()));
         driver.ports.outside.lifelines = lifelines;
         driver.ports.outside.look_at(config);
-        driver.reload(config, &settings, &moved, now);
+        let heirs = driver.reload(config, &settings, &moved, now);
+        // Otherwise the thread that receives logs moves them.
+        if config.logs.is_none() && heirs.has_renames() {
+            let folder = Folder::beside(&config.journal);
+            tokio::task::spawn_blocking(move || move_folders(&folder, &heirs));
+        }
         self.telling.receivers.send_replace(config.notify.clone());
         self.current.send_replace(Arc::new(loaded));
         Ok(())

@@ -16,6 +16,7 @@
 //! 8. All of this has its own thread, and reads what the loop shows in the hub. The loop never waits for it.
 //! 9. Addresses and secrets stand in files. They are read when they are needed, and never shown.
 //! 10. Somebody can answer "I have seen it" (`seen`). That ends the reminders, and is itself a message.
+//! 11. A thread and its alerts continue when their cluster is renamed, and end when it is no longer watched.
 
 mod alertmanager;
 mod answer;
@@ -44,7 +45,7 @@ use std::time::Duration;
 
 use defib_config::{Kind, Receiver};
 use defib_engine::time::Now;
-use defib_journal::{Event, Journal, Notice, Reader, RecordRow};
+use defib_journal::{Body, Event, Journal, Notice, Reader, RecordRow};
 use tokio::sync::watch;
 
 use crate::api::{Level, Watched};
@@ -57,8 +58,8 @@ use thread::{Thread, since};
 
 /// How often the clusters' states are checked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// The kinds of row about earlier messages, and about events that may need one.
-const KINDS: [&str; 6] = ["notice", "delivered", "outcome", "run", "harm", "incident"];
+/// The kinds of row about earlier messages, about renames, and about events that may need a message.
+const KINDS: [&str; 7] = ["notice", "delivered", "heirs", "outcome", "run", "harm", "incident"];
 /// The most rows that are read at the start.
 const ROWS_MAX: usize = 10_000;
 
@@ -87,44 +88,77 @@ async fn send(receivers: &mut Receivers, hub: &Arc<Hub>, journal: &Weak<Journal>
     let mut seen = hub.revision("");
     let written = rows(journal, folder).await;
     let now = hub.clock().now();
-    let at = |at_ms: i64| since(at_ms, now);
-    let mut threads: BTreeMap<String, Thread> = BTreeMap::new();
-    let mut past = Past::default();
-    for row in &written {
-        let news = past.follow(row.into(), &row.cluster, &row.body);
-        threads.entry(row.cluster.clone()).or_default().take(&row.body, news, at(row.at_ms), at(now.wall.0));
-    }
+    let mut threads = Threads::default();
+    written.iter().for_each(|row| threads.take(row.into(), &row.cluster, &row.body, now));
+    let mut due = threads.close_others(&watched(hub), now);
     let (mut outbox, mut written) = (Outbox::new(journal, hub.clock()), Some(written));
     loop {
-        if written.is_some() || receivers.has_changed().unwrap_or(false) {
+        // A reload shows its renames before it changes the receivers, so the records below include them.
+        let changed = written.is_some() || receivers.has_changed().unwrap_or(false);
+        let now = hub.clock().now();
+        for (revision, record) in hub.records_after(seen) {
+            seen = revision;
+            threads.take(Stamp { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body, now);
+            if let Body::Reload(reload) = &record.body {
+                due.extend(threads.close_others(&reload.watched, now));
+            }
+        }
+        let threads = &mut threads.by_cluster;
+        if changed {
             let all: Vec<Receiver> =
                 receivers.borrow_and_update().iter().filter(|to| gets_messages(to)).cloned().collect();
             if all.is_empty() {
                 return hub.offer(&[]);
             }
-            let watched: Vec<String> = hub.settled().watched.iter().map(|one| one.name.clone()).collect();
-            let open = open(hub, &threads);
+            let open = open(hub, threads);
             hub.offer(&open);
-            outbox.end_changed(&all, watched);
+            outbox.end_changed(&all, watched(hub));
             let written = if let Some(written) = written.take() { written } else { rows(journal, folder).await };
             outbox.start_missing(&all, &written, &open, hub).await;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
-        let now = hub.clock().now();
-        for (revision, record) in hub.records_after(seen) {
-            seen = revision;
-            let news = past.follow(Stamp { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body);
-            let thread = threads.entry(record.cluster.clone()).or_default();
-            thread.take(&record.body, news, since(record.at_ms, now), since(now.wall.0, now));
-        }
-        let mut due = say(hub, &mut threads, now, &[]);
+        due.extend(say(hub, threads, now, &[]));
         if !due.is_empty() {
             let joins: Vec<Event> = due.iter().map(|notice| notice.event).collect();
-            due.extend(say(hub, &mut threads, now, &joins));
-            hub.offer(&open(hub, &threads));
+            due.extend(say(hub, threads, now, &joins));
+            hub.offer(&open(hub, threads));
         }
-        outbox.post(due).await;
+        outbox.post(std::mem::take(&mut due)).await;
+        tokio::time::sleep(LOOK_EVERY).await;
     }
+}
+
+/// The thread of each cluster, by its current name.
+#[derive(Default)]
+struct Threads {
+    by_cluster: BTreeMap<String, Thread>,
+    past: Past,
+}
+
+impl Threads {
+    /// Applies the next row of the journal.
+    fn take(&mut self, row: Stamp, cluster: &str, body: &Body, now: Now) {
+        if let Body::Heirs(heirs) = body {
+            heirs.rename_keys(&mut self.past.clusters);
+            heirs.rename_keys(&mut self.by_cluster);
+            for name in heirs.renamed.values() {
+                self.by_cluster.entry(name.clone()).or_default().rename(name);
+            }
+            return;
+        }
+        let news = self.past.follow(row, cluster, body);
+        let thread = self.by_cluster.entry(cluster.to_owned()).or_default();
+        thread.take(body, news, since(row.at_ms, now), since(now.wall.0, now));
+    }
+
+    /// Ends the open threads of all clusters that are not `watched`, and returns their last messages.
+    fn close_others(&mut self, watched: &[String], now: Now) -> Vec<Notice> {
+        let others = self.by_cluster.iter_mut().filter(|(name, _)| !watched.contains(name));
+        others.filter_map(|(_, thread)| thread.close(now)).collect()
+    }
+}
+
+fn watched(hub: &Hub) -> Vec<String> {
+    hub.settled().watched.iter().map(|cluster| cluster.name.clone()).collect()
 }
 
 /// The newest message of each watched cluster whose outage is not over.

@@ -98,6 +98,35 @@ impl Thread {
         self.last.as_ref().map(|(_, notice)| notice).filter(|notice| !notice.ends())
     }
 
+    /// Continues the thread under the cluster's new name.
+    pub(super) fn rename(&mut self, name: &str) {
+        if let Some((_, notice)) = &mut self.last {
+            let earlier = std::mem::replace(&mut notice.cluster, name.to_owned());
+            notice.renamed_from.get_or_insert(earlier);
+        }
+    }
+
+    /// The last message of an open thread whose cluster is no longer watched. Nothing else would resolve its alert.
+    pub(super) fn close(&mut self, now: Now) -> Option<Notice> {
+        let open = self.open()?;
+        let cluster = &open.cluster;
+        let notice = Notice {
+            key: format!("{}/{}/{}", open.original_cluster(), open.thread, now.wall.0),
+            event: Event::Recovered,
+            at_ms: now.wall.0,
+            state: Level::Unknown.name().to_owned(),
+            root: None,
+            proposal: None,
+            title: format!("{cluster}: no longer watched"),
+            text: format!(
+                "{cluster} was removed from the configuration. defib does not know whether it has recovered."
+            ),
+            ..open.clone()
+        };
+        self.sent(since(now.wall.0, now), &notice);
+        Some(notice)
+    }
+
     /// The cluster is well, as it was at the last check, and there is nothing to report.
     pub(super) fn rests(&self, level: Level) -> bool {
         let same = self.level.is_some_and(|(known, _)| known == Level::Well && calm(level) == Level::Well);
@@ -194,10 +223,12 @@ impl Thread {
         let news = self.news.as_ref().map_or("", |(_, text)| text);
         // Playing the same rehearsal again gives the same times and incidents, so the key needs the process's name.
         let (rehearsal, run) = if state.model { ("REHEARSAL ", state.process.as_str()) } else { ("", "") };
+        let renamed_from = self.open().and_then(|open| open.renamed_from.clone());
         Notice {
-            key: format!("{run}{}/{thread}/{}", state.cluster, wall.0),
+            key: format!("{run}{}/{thread}/{}", renamed_from.as_ref().unwrap_or(&state.cluster), wall.0),
             event,
             cluster: state.cluster.clone(),
+            renamed_from,
             thread,
             since_ms,
             at_ms: wall.0,
