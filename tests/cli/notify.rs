@@ -5,6 +5,8 @@
 mod access;
 #[path = "notify/chats.rs"]
 mod chats;
+#[path = "notify/rename.rs"]
+mod rename;
 #[path = "notify/seen.rs"]
 mod seen;
 #[path = "notify/services.rs"]
