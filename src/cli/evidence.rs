@@ -1,6 +1,7 @@
 //! `defib evidence`: the evidence of an incident: logs that were saved before an action, the lines that the machines
 //! sent, snapshots of etcd, and the flight recording.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use defib_engine::time::UnixMs;
@@ -163,7 +164,8 @@ fn kept(found: &Found, journal: &Path) -> Vec<Kept> {
         let one = about(What::Received, Some(&node), found.opened_ms, log.as_ref());
         kept.extend(one.map(|one| Kept { bytes: log.bytes().unwrap_or(0), received: Some(log), ..one }));
     }
-    let recording = recording::of_incident(journal, &found.cluster, &found.id, UnixMs(found.opened_ms));
-    kept.extend(recording.and_then(|file| about(What::Recording, None, found.opened_ms, &file)));
+    let recording = |name: &String| recording::of_incident(journal, name, &found.id, UnixMs(found.opened_ms));
+    let recordings: BTreeSet<PathBuf> = found.stored_names.iter().filter_map(recording).collect();
+    kept.extend(recordings.iter().filter_map(|file| about(What::Recording, None, found.opened_ms, file)));
     kept
 }

@@ -1,6 +1,6 @@
 //! Finds the incident that was asked for, and its rows of the journal: for `report` and `evidence`.
 
-use super::{Exit, error_line, known, unread};
+use super::{Exit, error_line, recorded_cluster, unread};
 use crate::config::Config;
 use crate::journal::{Bad, Reader, RecordRow};
 use crate::report::incidents::{self, Around, Known, ROWS};
@@ -21,6 +21,8 @@ pub(super) struct Which {
 /// What the journal has of an incident.
 pub(super) struct Found {
     pub(super) cluster: String,
+    /// The names that the cluster had during the incident.
+    pub(super) stored_names: Vec<String>,
     pub(super) id: String,
     /// The time of its first row, Unix milliseconds.
     pub(super) opened_ms: i64,
@@ -36,19 +38,17 @@ pub(super) struct Found {
 impl Which {
     /// Finds the incident and reads its rows. Reports an error if there is none, or more than one.
     pub(super) fn find(&self, config: &Config) -> Result<Found, Exit> {
-        if let Some(name) = &self.cluster {
-            known(name, config)?;
-        }
+        let cluster = self.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose()?;
         let reader = Reader::open(&config.journal).map_err(|error| unread(&error))?;
         let nodes = |name: &str| config.clusters.iter().find(|one| one.name == name).map(|one| one.nodes.len());
-        let (all, damaged) = incidents::all(&reader, self.cluster.as_deref(), nodes).map_err(|error| unread(&error))?;
+        let (all, damaged) = incidents::all(&reader, cluster.as_deref(), nodes).map_err(|error| unread(&error))?;
         let one = self.choose(&all, &damaged, config)?;
         let Around { rows, damaged, cut } = incidents::around(&reader, one).map_err(|error| unread(&error))?;
         if cut {
             error_line(&format!("defib: {} has more than {ROWS} rows in the journal; the oldest are left out", one.id));
         }
-        let Known { cluster, id, first_ms, .. } = one.clone();
-        Ok(Found { cluster, id, opened_ms: first_ms, rows, damaged, model: reader.is_model() })
+        let Known { cluster, stored_names, id, first_ms, .. } = one.clone();
+        Ok(Found { cluster, stored_names, id, opened_ms: first_ms, rows, damaged, model: reader.is_model() })
     }
 
     /// The incident that the arguments name. `all` has the newest first.

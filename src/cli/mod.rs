@@ -393,6 +393,17 @@ fn known(name: &str, config: &Config) -> Result<(), Exit> {
     Err(Exit::Misuse)
 }
 
+/// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
+fn recorded_cluster(name: &str, config: &Config) -> Result<String, Exit> {
+    let recorded = || {
+        let reader = Reader::open(&config.journal).ok()?;
+        let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
+        if has_rows { Some(name.to_owned()) } else { reader.renames().ok()?.successor(name).map(str::to_owned) }
+    };
+    let is_former = !name.is_empty() && config.clusters.iter().all(|cluster| cluster.name != name);
+    is_former.then(recorded).flatten().map_or_else(|| known(name, config).map(|()| name.to_owned()), Ok)
+}
+
 /// Whether the journal belongs to a rehearsal.
 fn is_model(config: &Config) -> bool {
     Reader::open(&config.journal).is_ok_and(|reader| reader.is_model())
