@@ -4,18 +4,23 @@ use std::io::IsTerminal as _;
 
 use serde_json::Value;
 
-use super::{Exit, Output, error_line, known, out, out_json, unread, wrapped};
+use super::{Exit, Output, error_line, out, out_json, recorded_cluster, unread, wrapped};
 use crate::config::Config;
-use crate::journal::{JournalError, Reader, RecordRow};
+use crate::journal::{IntentRow, JournalError, Reader, RecordRow, Wanted};
 use crate::report::line;
 use crate::wall;
 
-/// Rows of states have no line. So many more rows are read, so that they do not count against `--limit`.
-const UNSHOWN_MAX: usize = 2_000;
+/// The kinds of row that have no line. They do not count against `--limit`.
+const WITHOUT_LINE: [&str; 4] = ["layers", "state", "delivered", "heirs"];
+/// The kinds of row that say what defib did, on which node, and with which result.
+const ACTIONS: [&str; 4] = ["decision", "outcome", "run", "harm"];
+/// The kind of row that says that a check blocks a playbook, or no longer does.
+const BLOCK: &str = "hold";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     defib history --limit 50\n  \
+    defib history --actions     what defib changed, and how to undo it\n  \
     defib history --row 1234    the row that a report cites as [#1234]\n  \
     defib history --cluster prod --output json | jq '.intents'")]
 pub(super) struct Typed {
@@ -25,8 +30,14 @@ pub(super) struct Typed {
     /// At most so many lines, the newest
     #[arg(short = 'n', long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
+    /// Only what defib did, with the commands to undo it
+    #[arg(long)]
+    actions: bool,
+    /// Also show when a check blocked a playbook (JSON has these rows anyway, except with --actions)
+    #[arg(long)]
+    blocks: bool,
     /// Only the row with this number, with everything that it says
-    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["cluster", "limit"])]
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["cluster", "limit", "actions", "blocks"])]
     row: Option<i64>,
     /// How to write the result
     #[arg(short, long, value_enum, default_value_t)]
@@ -34,26 +45,24 @@ pub(super) struct Typed {
 }
 
 pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
-    if let Some(Err(exit)) = typed.cluster.as_deref().map(|name| known(name, config)) {
-        return exit;
-    }
     if let Some(seq) = typed.row {
         return one(seq, typed.output, config);
     }
+    let cluster = match typed.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose() {
+        Ok(cluster) => cluster,
+        Err(exit) => return exit,
+    };
+    let listed = Reader::open(&config.journal).and_then(|reader| list(typed, cluster.as_deref(), &reader, config));
+    listed.unwrap_or_else(|error| unread(&error))
+}
+
+fn list(typed: &Typed, cluster: Option<&str>, reader: &Reader, config: &Config) -> Result<Exit, JournalError> {
     let limit = usize::try_from(typed.limit).unwrap_or(usize::MAX);
-    let text = typed.output == Output::Text;
-    let read = || {
-        let reader = Reader::open(&config.journal)?;
-        let rows = if text { limit.saturating_add(UNSHOWN_MAX) } else { limit };
-        let records = reader.recent_records(rows, typed.cluster.as_deref(), &[])?;
-        Ok::<_, JournalError>((records, reader.intents(limit)?, reader.is_model()))
-    };
-    let (mut records, intents, model) = match read() {
-        Ok(read) => read,
-        Err(error) => return unread(&error),
-    };
-    records.rows.retain(|row| !text || line::of(&row.body).is_some());
-    records.rows.truncate(limit);
+    let (kinds, except) = typed.kinds();
+    let wanted = Wanted { cluster, kinds: &kinds, except: &except, ..Wanted::default() };
+    // Counted first, so that rows that a daemon adds meanwhile do not look like older ones.
+    let total = reader.count(&wanted)?;
+    let (mut records, intents) = (reader.recent(limit, &wanted)?, reader.intents(limit)?);
     records.rows.reverse();
     let bad = [records.bad.words("record", "seq"), intents.bad.words("intent", "rowid")];
     let bad: Vec<String> = bad.into_iter().flatten().collect();
@@ -62,17 +71,53 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
         error_line(&format!("defib: rows of the journal in {journal} were not understood: {}", bad.join(", ")));
     }
     if typed.output == Output::Json {
-        let ours = |cluster: &str| typed.cluster.as_deref().is_none_or(|name| name == cluster);
-        let intents: Vec<_> =
-            intents.rows.iter().rev().filter(|intent| ours(&intent.cluster)).map(intent_json).collect();
-        return out_json(&json(&records.rows, &intents, model));
+        let renames = reader.renames()?;
+        let ours = |intent: &&IntentRow| {
+            cluster.is_none_or(|name| name == renames.current_name(&intent.cluster, intent.reserved_at_ms))
+        };
+        let intents: Vec<_> = intents.rows.iter().rev().filter(ours).map(intent_json).collect();
+        return Ok(out_json(&json(&records.rows, &intents, reader.is_model())));
     }
-    if model {
+    if reader.is_model() {
         out(crate::api::MODEL);
     }
+    print(&records.rows, config);
+    let shown = records.rows.len() as u64;
+    if total > shown + records.bad.count {
+        let actions = if typed.actions { "" } else { ", `--actions` only what defib did" };
+        error_line(&format!(
+            "defib: these are the newest {shown} of {total} lines; `--limit {total}` shows all{actions}"
+        ));
+    }
+    let blocks = reader.count(&Wanted { cluster, kinds: &[BLOCK], ..Wanted::default() })?;
+    if blocks > 0 && !typed.blocks && !typed.actions {
+        error_line("defib: blocked playbooks are hidden; `--blocks` shows them");
+    } else if total == 0 {
+        let what = if typed.actions { "no action" } else { "nothing" };
+        error_line(&match &typed.cluster {
+            Some(name) => format!("defib: {what} of {name} in the journal"),
+            None => format!("defib: the journal holds {what} yet"),
+        });
+    }
+    Ok(Exit::Well)
+}
+
+impl Typed {
+    /// The kinds of row to list (empty: all), and those to leave out.
+    fn kinds(&self) -> (Vec<&'static str>, Vec<&'static str>) {
+        let block = |listed: bool| listed.then_some(BLOCK);
+        match self.output {
+            _ if self.actions => (ACTIONS.into_iter().chain(block(self.blocks)).collect(), Vec::new()),
+            Output::Json => (Vec::new(), Vec::new()),
+            Output::Text => (Vec::new(), WITHOUT_LINE.into_iter().chain(block(!self.blocks)).collect()),
+        }
+    }
+}
+
+fn print(rows: &[RecordRow], config: &Config) {
     let terminal = std::io::stdout().is_terminal();
     let mut day = String::new();
-    for row in &records.rows {
+    for row in rows {
         let Some(line) = line::of(&row.body) else { continue };
         let at = wall::date_time(row.at_ms);
         let (date, time) = at.split_once('T').unwrap_or((&at, ""));
@@ -85,13 +130,6 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
         // Lines are not wrapped in a pipe, so that a search finds whole lines.
         if terminal { wrapped([line].into_iter()) } else { out(&line) }
     }
-    if records.rows.is_empty() {
-        error_line(&match &typed.cluster {
-            Some(name) => format!("defib: nothing of {name} in the journal"),
-            None => "defib: the journal holds nothing yet".to_owned(),
-        });
-    }
-    Exit::Well
 }
 
 /// One whole row, so that people can check the sources of a report.
@@ -127,7 +165,7 @@ fn json(records: &[RecordRow], intents: &[Value], model: bool) -> Value {
     serde_json::json!({ "version": crate::api::VERSION, "model": model, "records": records, "intents": intents })
 }
 
-fn intent_json(intent: &crate::journal::IntentRow) -> Value {
+fn intent_json(intent: &IntentRow) -> Value {
     serde_json::json!({
         "step": intent.step, "run": intent.run, "incident": intent.incident, "cluster": intent.cluster,
         "playbook": intent.playbook, "action": intent.action, "node": intent.node, "class": intent.class,

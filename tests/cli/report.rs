@@ -173,3 +173,31 @@ fn a_journal_without_such_an_incident_says_what_it_has() {
         "{complained}"
     );
 }
+
+#[test]
+fn history_shows_the_undo_commands_hides_blocks_and_says_when_it_cuts() {
+    let folder = tempfile::tempdir().unwrap();
+    let journal = rehearsed(folder.path(), &["incident-a"]);
+    let history = |flags: &[&str]| {
+        let (code, text, notes) = defib(&journal, &[&["history"], flags].concat());
+        assert_eq!(code, 0, "{notes}");
+        let label = |line: &str| Some(line.strip_prefix("  ")?.split_whitespace().nth(1)?.to_owned());
+        (text.lines().filter_map(label).collect::<Vec<_>>(), text.matches("undo: `qm set").count(), notes)
+    };
+    let (labels, undo, notes) = history(&[]);
+    assert!(undo == 3 && !labels.contains(&"hold".to_owned()) && notes.contains("`--blocks`"), "{labels:?} {notes}");
+
+    let (all, _, notes) = history(&["--blocks", "--limit", "1000"]);
+    assert!(all.contains(&"hold".to_owned()) && notes.is_empty(), "{all:?} {notes}");
+    let (labels, _, notes) = history(&["--blocks", "--limit", "5"]);
+    assert!(labels.len() == 5 && notes.contains(&format!("the newest 5 of {} lines", all.len())), "{notes}");
+    assert_eq!(history(&["--blocks", "--limit", &all.len().to_string()]).2, "");
+
+    let (labels, undo, _) = history(&["--actions"]);
+    assert!(undo == 3 && labels.iter().all(|label| ["decision", "acted", "run"].contains(&&**label)), "{labels:?}");
+    let has_blocks = |flags: &[&str]| {
+        let history = json(&journal, &[&["history"], flags].concat());
+        history["records"].as_array().unwrap().iter().any(|row| row["kind"] == "hold")
+    };
+    assert!(has_blocks(&[]) && !has_blocks(&["--actions"]));
+}
