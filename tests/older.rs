@@ -3,11 +3,11 @@
 //!
 //! `tests/older/COMMIT/` holds what the program at that commit really wrote. `360212b`: on the lab, while an API server
 //! hung and was restarted, its journal, its flight recording, the `defib.yaml` that it ran with, and playbooks of a
-//! person's own. `bdcaaef6`: the same, and its public surface, which `tests/cli/surface.rs` reads. `6ca263c`: in a
-//! rehearsal in which a person stops a virtual machine, the seconds around that. `d08f6dbb`: as `bdcaaef6`, with a
-//! hypervisor, evidence and received logs (two lines that a script sent); its example configuration and shipped
-//! playbooks; and the start of a rehearsal's recording, which has workers and OOM kills. None of it is ever changed.
-//! Each released version gets a folder.
+//! person's own. `bdcaaef6`: the same, and its public surface, which `tests/cli/surface.rs` reads, and the start of the
+//! recording of `rehearse incident-a`. `6ca263c`: in a rehearsal in which a person stops a virtual machine, the seconds
+//! around that. `d08f6dbb`: as `bdcaaef6`, with a hypervisor, evidence and received logs (two lines that a script
+//! sent); its example configuration and shipped playbooks; and the start of a rehearsal's recording, which has workers
+//! and OOM kills. None of it is ever changed. Each released version gets a folder.
 
 #![expect(clippy::unwrap_used, reason = "a test says what went wrong by panicking")]
 
@@ -184,6 +184,22 @@ fn a_recording_with_workers_and_oom_kills_replays_the_same() {
     let settings = replay::settings(&recording.header, playbook::load_recorded(&texts, None).unwrap());
     let played = replay::play(&recording, &settings, &settings);
     assert!(played.turns > 1_000 && played.differs.is_none(), "{played:?}");
+}
+
+/// `bdcaaef6` ignored a VM's CPU pressure as soon as its guest reported any steal time, and so acted later.
+#[test]
+fn a_replay_says_when_a_corrected_rule_decides_differently() {
+    let replay = |arguments: &[&str]| {
+        let file = older("bdcaaef6").join("rehearsal-incident-a.recording");
+        let output =
+            Command::new(env!("CARGO_BIN_EXE_defib")).arg("replay").arg(file).args(arguments).output().unwrap();
+        let words = String::from_utf8(output.stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+        (output.status.code().unwrap(), words)
+    };
+    let (code, text) = replay(&[]);
+    assert!(code == 1 && text.contains("this version of defib decides differently from the one"), "{text}");
+    let (code, text) = replay(&["--set", "host-starved.pressure-from-percent=100"]);
+    assert!(code == 0 && text.contains("all 2 actions are the same"), "{text}");
 }
 
 #[test]

@@ -236,6 +236,9 @@ fn tell(recording: &Recording, changes: &[String], played: &Played) {
             beneath(&sides).iter().for_each(|line| sentence(line));
         }
         sentence(&format!("played {} of it; from here on the recorded answers no longer fit", Human(length)));
+        if changes.is_empty() {
+            sentence(unchanged_difference(header));
+        }
         return;
     }
     let acts = match played.same.len() {
@@ -251,6 +254,16 @@ fn tell(recording: &Recording, changes: &[String], played: &Played) {
     match &recording.ended {
         Some(why) => sentence(&format!("the recording ends here: {why}")),
         None => sentence("the recording ends early: its defib died, or its disk was full"),
+    }
+}
+
+/// Why an action can differ although no setting was changed.
+fn unchanged_difference(header: &Header) -> &'static str {
+    if header.from_start && !header.canaries.is_empty() {
+        "no setting was changed: this version of defib decides differently from the one that recorded this"
+    } else {
+        "no setting was changed: either this version of defib decides differently, or the decision depended on \
+         something that is not recorded (earlier probes, or other clusters)"
     }
 }
 
