@@ -23,6 +23,9 @@ pub struct Notice {
     pub thread: String,
     /// When the outage began, Unix milliseconds.
     pub since_ms: i64,
+    /// When the API first failed since the cluster was last reported well, Unix milliseconds; `None`: it has not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage_since_ms: Option<i64>,
     /// When this was written, Unix milliseconds.
     pub at_ms: i64,
     /// The cluster's state: `well`, `unknown`, `risk`, `degraded` or `outage`.

@@ -39,7 +39,7 @@ pub use command::{CommandRequest, OTHERWISE, ROOT, socket};
 pub use figures::Figures;
 pub use headline::Headline;
 pub(crate) use headline::{NOT_KNOWN, TO_FIND_OUT, is_early, is_symptom};
-pub use headline::{RECOVER, Sure, headline, steps};
+pub use headline::{OutagePeriod, RECOVER, Sure, headline, steps};
 pub use level::Level;
 pub use missing::Missing;
 pub use missing::missing;

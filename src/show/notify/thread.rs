@@ -200,9 +200,13 @@ impl Thread {
         let incident = state.incidents.iter().find(|one| Some(&one.root) == state.root.as_ref());
         let named = || incident.map_or_else(|| "unknown".to_owned(), |one| one.incident.clone());
         let thread = before.map_or_else(named, |notice| notice.thread.clone());
-        let since_ms = before.map_or(wall.0, |notice| notice.since_ms);
+        let since_ms = before.map(|notice| notice.since_ms).or(state.headline.since_ms).unwrap_or(wall.0);
+        let outage = state.headline.outage.as_ref();
+        let ongoing_since_ms = outage.filter(|outage| outage.ended_ms.is_none()).map(|outage| outage.began_ms);
+        let outage_since_ms = self.open().and_then(|open| open.outage_since_ms).or(ongoing_since_ms);
         let proposal = state.proposal.as_ref().map(|one| one.run.clone());
-        let lasted = Human(wall.since(UnixMs(since_ms)));
+        let between = |from_ms: i64, until_ms: i64| Human(UnixMs(until_ms).since(UnixMs(from_ms)));
+        let level_since_ms = wall.0 - self.level.map_or(0, |(_, since)| at - since);
         let grave = state.headline.state == Level::Outage || event == Event::NeedsPerson;
         let critical = grave || self.open().is_some_and(|open| open.critical);
         // Who has seen a degraded cluster has not seen its outage.
@@ -210,14 +214,17 @@ impl Thread {
         let seen = same.and_then(|open| open.seen.clone().or_else(|| state.seen.clone()));
         let more = match event {
             Event::Test | Event::Outage | Event::Degraded | Event::Blind => String::new(),
-            Event::Reminder => format!(" for {lasted}"),
+            Event::Reminder => format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0)),
             Event::Cause => ", the cause is known".to_owned(),
             Event::Acted => ", defib has acted".to_owned(),
             Event::Seen => format!(", {} has seen it", seen.as_ref().map_or("somebody", |seen| &seen.by)),
             Event::Failed => ", what defib did has not helped".to_owned(),
             Event::Proposed => format!(", {} waits for your approval", proposal.as_deref().unwrap_or("a run")),
             Event::NeedsPerson => ", an operator is needed".to_owned(),
-            Event::Recovered => format!(", recovered after {lasted}"),
+            Event::Recovered => match outage_since_ms.zip(outage.and_then(|outage| outage.ended_ms)) {
+                Some((began, ended)) => format!(", recovered after an outage of {}", between(began, ended)),
+                None => format!(", recovered after {}", between(since_ms, level_since_ms)),
+            },
         };
         let words = format!("{}{more}", state.headline.state.title());
         let news = self.news.as_ref().map_or("", |(_, text)| text);
@@ -231,6 +238,7 @@ impl Thread {
             renamed_from,
             thread,
             since_ms,
+            outage_since_ms,
             at_ms: wall.0,
             state: state.headline.state.name().to_owned(),
             root: self.root.0.clone(),

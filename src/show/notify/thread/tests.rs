@@ -81,6 +81,28 @@ fn an_outage_is_told_within_five_seconds_and_so_is_its_end() {
 }
 
 #[test]
+fn messages_give_the_same_start_and_length_of_an_outage_as_status() {
+    let mut stage = Stage::new();
+    let (began_ms, ended_ms) = (BEGINS.0 - 2_000, BEGINS.0 + 100_000);
+    stage.state.headline.since_ms = Some(began_ms);
+    stage.state.headline.outage = Some(api::OutagePeriod { began_ms, ended_ms: None });
+    assert_eq!(stage.lasts(100, Level::Outage), [(4, Event::Outage)]);
+    assert_eq!(stage.thread.open().unwrap().since_ms, began_ms);
+    stage.state.headline.outage = Some(api::OutagePeriod { began_ms, ended_ms: Some(ended_ms) });
+    assert_eq!(stage.lasts(30, Level::Well), []);
+    assert_eq!(stage.says().unwrap().title, "prod: Healthy, recovered after an outage of 1m42s");
+}
+
+#[test]
+fn the_length_of_a_degradation_does_not_include_the_wait_for_the_message() {
+    let mut stage = Stage::new();
+    stage.state.headline.since_ms = Some(BEGINS.0);
+    assert_eq!(stage.lasts(400, Level::Degraded), [(300, Event::Degraded)]);
+    assert_eq!(stage.lasts(30, Level::Well), []);
+    assert_eq!(stage.says().unwrap().title, "prod: Healthy, recovered after 6m40s");
+}
+
+#[test]
 fn an_outage_that_has_begun_joins_the_message_about_another_cluster() {
     let mut stage = Stage::new();
     assert_eq!(stage.lasts(600, Level::Well), []);
