@@ -136,8 +136,9 @@ fn screens_agree(live: &State, folded: &State, when: &str) {
     let (with, without) = (terminal(live), terminal(folded));
     let page = flat(&text_of(&crate::web::page_of_state(&watched(), live)));
     let level = live.headline.state;
-    let first = flat(&format!("{} {} {}", level.sign(), level.title(), live.headline.sentence));
-    assert!(page.contains(&first) && with.contains(&flat(&live.headline.sentence)), "{when}: {first}\n{page}\n{with}");
+    let (shown_level, title, sentence) = live.headline.summary();
+    let first = flat(&format!("{} {title} {sentence}", shown_level.sign()));
+    assert!(page.contains(&first) && with.contains(&flat(sentence)), "{when}: {first}\n{page}\n{with}");
     // Two lines of the screen are about the daemon.
     let screen = picture::status(live, &[], "defib", 22);
     assert!(crate::report::rows(&screen) <= 22, "{when}:\n{}", screen.join("\n"));

@@ -84,6 +84,11 @@ impl Page {
         self.parts.push(Part::Yielding((least..whole.len().min(narrow.len())).map(cut).chain([whole]).collect()));
     }
 
+    /// Adds a text that is replaced by its `short` form if nothing else can go.
+    pub(crate) fn with_short_form(&mut self, text: &str, short: &str, indent: usize) {
+        self.parts.push(Part::Yielding([short, text].map(|form| wrap(form, indent, COLUMNS)).into()));
+    }
+
     /// Adds a table with several forms, the longest first. After the shortest it is left out.
     pub(crate) fn shrinking(&mut self, mut forms: Vec<Vec<String>>) {
         forms.reverse();

@@ -49,8 +49,8 @@ impl State {
         }
         page.line(&self.sentence());
         self.headline.affected.iter().for_each(|who| page.hanging(&labelled("affects", who, defib), TEXT_AT));
-        if let Some(why) = self.why() {
-            page.hanging(&labelled("why", &why, defib), TEXT_AT);
+        if let Some((why, cause)) = self.why().zip(self.cause_with(&[])) {
+            page.with_short_form(&labelled("why", &why, defib), &labelled("why", &cause, defib), TEXT_AT);
         }
         self.headline.also.iter().for_each(|also| page.hanging(&labelled("also", also, defib), TEXT_AT));
         let numbered = self.headline.next.len() > 1;
@@ -116,10 +116,14 @@ impl State {
 
     /// How sure defib is, the cause with its figures, and its effects up to the outage that people notice.
     pub(crate) fn why(&self) -> Option<String> {
+        self.cause_with(&self.effects())
+    }
+
+    fn cause_with(&self, effects: &[Named]) -> Option<String> {
         let cause = self.headline.cause.as_deref()?;
         let (cause, to_find_out) = cause.split_at(cause.rfind(TO_FIND_OUT).unwrap_or(cause.len()));
         let sure = self.headline.sure.as_ref().map_or_else(String::new, |sure| format!("({sure}) "));
-        let effects = self.effects().into_iter().map(|key| format!(" → {}", titled(&key.finding, &[scope(&key)])));
+        let effects = effects.iter().map(|key| format!(" → {}", titled(&key.finding, &[scope(key)])));
         Some(format!("{sure}{cause}{}{to_find_out}", effects.collect::<String>()))
     }
 

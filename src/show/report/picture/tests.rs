@@ -157,8 +157,11 @@ fn steps_stand_below_the_cause_and_the_table_gives_way_to_them() {
     let lines = status(&state, &[], "defib", 22);
     let labels: Vec<&str> =
         lines[1..].iter().map(|line| line.get(..10).unwrap_or("").trim()).filter(|label| !label.is_empty()).collect();
-    let expected = ["affects", "why", "you  1.", "2.", "3.", "4.", "5.", "6.", "defib", "changed", "owner", "runbook"];
-    assert_eq!((&labels[..12], lines.len() <= 22), (&expected[..], true), "{lines:#?}");
+    let expected = ["affects", "why", "you  1.", "2.", "3.", "4.", "5.", "defib", "changed", "owner", "runbook"];
+    assert_eq!((&labels[..11], lines.len() <= 22), (&expected[..], true), "{lines:#?}");
+    let cause = state.headline.cause.as_deref().unwrap();
+    assert!(flat(&lines.join("\n")).contains(&flat(cause)), "the cause is never cut: {lines:#?}");
+    assert!(lines.last().unwrap().contains("not shown: 1 step"), "{lines:#?}");
     let text = lines.join("\n");
     assert!(text.contains("(likely) cp1 does not") && text.contains(" …\n  owner   Ann") && !text.contains("WHERE"));
     assert!(status(&state, &[], "defib", 40).join("\n").contains("WHERE"));
