@@ -43,7 +43,14 @@ fn finding(rule: &Rule) -> Markup {
             ol { @for step in rule.next { li { (words::typed(&about(step))) } } }
             @if rule.steps(false) != rule.next {
                 p { "Without Talos, such as on kubeadm:" }
-                ol { @for step in rule.steps(false) { li { (words::typed(&about(step))) } } }
+                ol {
+                    @for step in rule.steps(false) {
+                        @match rule.next.iter().position(|same| same == step) {
+                            Some(index) => li { "Step " (index + 1) " above." },
+                            None => li { (words::typed(&about(step))) },
+                        }
+                    }
+                }
             }
             @if !causes.is_empty() {
                 p.quiet {
