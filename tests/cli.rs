@@ -23,6 +23,8 @@ mod certificates;
 mod config;
 #[path = "cli/doors.rs"]
 mod doors;
+#[path = "cli/fake_apiserver.rs"]
+mod fake_apiserver;
 #[path = "cli/first.rs"]
 mod first;
 #[path = "cli/journal.rs"]

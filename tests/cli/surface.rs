@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use super::fake_apiserver::FakeApiServer;
 use super::{DEFIB, Daemon, read, reserve_port};
 
 type Facts = BTreeSet<String>;
@@ -182,12 +183,50 @@ impl Program {
         facts
     }
 
+    /// Monitors an API server that fails, recovers and fails again. In no rehearsal does an incident reopen.
+    fn reopens_an_incident(&self) -> Facts {
+        let folder = tempfile::tempdir_in(self.folder.path()).unwrap();
+        let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        std::fs::write(folder.path().join("own.crt"), own.cert.pem()).unwrap();
+        std::fs::write(folder.path().join("own.key"), own.signing_key.serialize_pem()).unwrap();
+        let [listen, apiserver, etcd, talos] = [(); 4].map(|()| reserve_port());
+        let text = format!(
+            "listen: 127.0.0.1:{listen}\nclusters:\n  - name: prod\n    nodes: [{{ name: cp1, address: 127.0.0.1 }}]\n    \
+             ports: {{ apiserver: {apiserver}, etcd: {etcd}, talos: {talos} }}\n    \
+             kubernetes: {{ ca: own.crt, certificate: own.crt, key: own.key }}\n"
+        );
+        let config = folder.path().join("defib.yaml");
+        std::fs::write(&config, text).unwrap();
+        let (config, listen) = (config.display().to_string(), format!("127.0.0.1:{listen}"));
+        let server = FakeApiServer::start(apiserver, &own, 500);
+        let mut daemon = self.command(&["--config", &config, "run"]);
+        let _daemon = Daemon(daemon.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        let mut facts = Facts::new();
+        let mut shows = |path: &str, text: &str| {
+            super::await_that(text, || {
+                let body = get(&listen, &format!("/api/v1/{path}"), &mut facts).unwrap_or_default();
+                json(&format!("/api/v1/{path}:"), &body, &mut facts);
+                body.contains(text)
+            });
+        };
+        shows("history", "\"I-1\"");
+        server.answer_with(200);
+        shows("status", "\"incidents\":[]");
+        server.answer_with(500);
+        shows("status", "\"again\":");
+        for command in ["status", "explain"] {
+            json(&format!("{command}:"), &self.says(&["--config", &config, command, "--output", "json"]), &mut facts);
+        }
+        facts
+    }
+
     /// All of it, one beside the other: they mostly wait.
     fn played(&self, speed: &str) -> Facts {
         std::thread::scope(|scope| {
             let plays = STORIES.map(|story| scope.spawn(move || self.plays(story, speed)));
             let watches = scope.spawn(|| self.watches());
-            plays.into_iter().chain([watches]).flat_map(|one| one.join().unwrap()).collect()
+            let reopens = scope.spawn(|| self.reopens_an_incident());
+            plays.into_iter().chain([watches, reopens]).flat_map(|one| one.join().unwrap()).collect()
         })
     }
 }

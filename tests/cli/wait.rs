@@ -1,12 +1,11 @@
 //! Commands that go on: `status --watch` in a pipe, and `check --wait`.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
-use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::fake_apiserver::FakeApiServer;
 use super::{Daemon, Stage, read};
 
 #[test]
@@ -35,27 +34,6 @@ fn a_wait_that_is_in_vain_ends_with_the_code_of_its_last_look() {
     assert_eq!(stage.run(&["check", "--timeout", "1s"]).0, 2);
 }
 
-/// Answers every request with `ok`, as an API server that is ready does.
-fn serve(port: u16, own: &rcgen::CertifiedKey<rcgen::KeyPair>) {
-    let key = rustls::pki_types::PrivateKeyDer::Pkcs8(own.signing_key.serialize_der().into());
-    let config =
-        rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(vec![own.cert.der().clone()], key);
-    let (config, listener) = (Arc::new(config.unwrap()), TcpListener::bind(("127.0.0.1", port)).unwrap());
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let tls = rustls::ServerConnection::new(Arc::clone(&config)).unwrap();
-            std::thread::spawn(move || {
-                let (mut stream, mut line) = (BufReader::new(rustls::StreamOwned::new(tls, stream)), String::new());
-                while stream.read_line(&mut line).is_ok_and(|read| read > 0) {
-                    if std::mem::take(&mut line) == "\r\n" {
-                        let _ = stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok");
-                    }
-                }
-            });
-        }
-    });
-}
-
 #[test]
 fn a_wait_sees_the_api_server_return_and_does_not_take_unknown_for_healthy() {
     let (stage, own) = (Stage::in_an_outage(), rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
@@ -67,7 +45,10 @@ fn a_wait_sees_the_api_server_return_and_does_not_take_unknown_for_healthy() {
     let mut told = BufReader::new(check.0.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(told.any(|line| line.contains("waiting up to ") && line.contains("prod: Outage")));
     let text = read(&stage.path("defib.yaml"));
-    serve(text.split("apiserver: ").nth(1).unwrap().split(',').next().unwrap().parse().unwrap(), &own);
-    // Without a credential for etcd, an outage cannot be excluded.
+    let port = text.split("apiserver: ").nth(1).unwrap().split(',').next().unwrap().parse().unwrap();
+    let server = FakeApiServer::start(port, &own, 401);
     assert!(told.any(|line| line.contains("waiting up to ") && line.contains("prod: Unknown")));
+    // A credential for Kubernetes alone is enough for a healthy verdict.
+    server.answer_with(200);
+    assert_eq!(check.0.wait().unwrap().code(), Some(0), "{:?}", told.collect::<Vec<_>>());
 }
