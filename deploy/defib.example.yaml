@@ -144,8 +144,12 @@ clusters:
     # Example: what these nodes run on, by its name under `hypervisors`. Default: none, so defib sees nothing of the hosts.
     hypervisor: rack1
 
-    # Example: the VIP of the API servers. The port is 6443 if you leave it out. Default: there is none.
+    # Example: the control plane endpoint: a floating address, a load balancer or a DNS name. Without a port, defib uses
+    # the port in kubeadm's `cluster-info`, or 6443. Default: there is none.
     vip: 192.0.2.100:6443
+
+    # Example: what provides `vip`: talos, kube-vip, keepalived or load-balancer. Default: defib detects it.
+    vip-provider: talos
 
     # The ports on every node.
     ports:

@@ -47,8 +47,8 @@ pub enum ReadyError {
     Runtime(#[source] std::io::Error),
 }
 
-/// Waits for every kubelet, every API server and the VIP, all at once; tells `say` of each as it comes. Then waits until
-/// the nodes are Ready.
+/// Waits for every kubelet, every API server and the VIP, all at once; tells `say` of each as it comes. Then waits
+/// until the nodes are Ready.
 pub(crate) fn wait(layout: &Layout, say: &dyn Fn(&str)) -> Result<(), ReadyError> {
     let began = Instant::now();
     let late = |missing: Vec<String>| ReadyError::Late { missing, logs: layout.run().to_owned() };
