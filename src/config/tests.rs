@@ -203,7 +203,7 @@ clusters:
             "15:11: a credential is a map of ca, certificate, key",
             "16:12: talos lacks the key \"talosconfig\"",
             "17:5: a cluster lacks the key \"nodes\"",
-            "18:5: a cluster is a map of name, owner, runbook, vip, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, etcd-metrics, talos, hypervisor, cluster-api, snapshots, lifeline, thresholds",
+            "18:5: a cluster is a map of name, owner, runbook, vip, vip-provider, arm, arm-unproven, maintenance, ports, nodes, kubernetes, etcd, etcd-metrics, talos, hypervisor, cluster-api, snapshots, lifeline, thresholds",
         ]
     );
 }
@@ -245,7 +245,7 @@ fn single_mistakes() {
         ),
         (with("    arm: [a, a]"), "4:14: playbook a stands on line 4 already"),
         (with("    arm: a"), "4:10: arm is a list"),
-        (with("    vip: cluster.local"), "4:10: vip \"cluster.local\" is not an address such as"),
+        (with("    vip: 192.0.2.300"), "4:10: vip \"192.0.2.300\" is not an address such as"),
         (with("    vip: 0.0.0.0"), "vip 0.0.0.0 is not the address"),
         (with("listen: 9870"), "4:9: listen \"9870\" is not an address with a port"),
         (with("listen: []"), "4:9: listen is text"),

@@ -190,20 +190,7 @@ impl Windows {
     /// Folds one observation in. The caller keeps the observations in order.
     pub fn fold(&mut self, observation: &Observation) {
         let (at, is_balanced) = (observation.at, matches!(observation.path, Path::LoadBalancer(_)));
-        if is_balanced {
-            // The certificate shows which backend answered, not which node holds the address.
-            self.holders.clear();
-        }
-        if let (
-            Target::Vip(_),
-            Seen::Unhealthy(Failure::Refused) | Seen::Healthy(Facts::Vip(Vip { ready: false, .. })),
-        ) = (&observation.target, &observation.seen)
-        {
-            self.vip_misled = Some(at);
-        }
-        if let (Target::Vip(_), Seen::Unhealthy(_)) = (&observation.target, &observation.seen) {
-            self.vip_failed = Some(at);
-        }
+        self.see_endpoint(observation, is_balanced);
         self.see_readiness(observation);
         let facts = match &observation.seen {
             Seen::Healthy(facts) => facts,
@@ -257,6 +244,24 @@ impl Windows {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn see_endpoint(&mut self, observation: &Observation, is_balanced: bool) {
+        let at = observation.at;
+        if is_balanced {
+            // The certificate shows which backend answered, not which node holds the address.
+            self.holders.clear();
+        }
+        if let (
+            Target::Vip(_),
+            Seen::Unhealthy(Failure::Refused) | Seen::Healthy(Facts::Vip(Vip { ready: false, .. })),
+        ) = (&observation.target, &observation.seen)
+        {
+            self.vip_misled = Some(at);
+        }
+        if let (Target::Vip(_), Seen::Unhealthy(_)) = (&observation.target, &observation.seen) {
+            self.vip_failed = Some(at);
         }
     }
 

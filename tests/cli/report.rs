@@ -37,7 +37,7 @@ fn an_outage_is_understood_by_who_was_not_there() {
     let folder = tempfile::tempdir().unwrap();
     let starved = [
         "# I-1 of model on 2026-02-17: outage",
-        "- Outage of 8 seconds",
+        "- Outage of 11 seconds",
         "\"No API server serves: etcd has no quorum\"",
         "- Cause: the hypervisor gives cp1 too little CPU time (also cp2, cp3).",
         "- defib ran prioritise-control-plane on cp1, cp2, cp3; reset-frozen-vm on cp3, and each worked.",

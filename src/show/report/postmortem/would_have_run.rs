@@ -61,7 +61,8 @@ pub(super) fn statements(cluster: &Cluster, time: (i64, i64), harmless: &BTreeSe
     let playbooks = grouped(chances.into_iter().map(|(at_ms, block)| (block.hold.playbook.as_str(), (at_ms, block))));
     let describe = |(playbook, chances): (&str, Vec<(i64, &Block<'_>)>)| {
         let (at_ms, first) = chances.first()?;
-        let nodes = Vec::from_iter(chances.iter().map(|(_, block)| block.hold.node.as_str())).join(", ");
+        let nodes: BTreeSet<&str> = chances.iter().map(|(_, block)| block.hold.node.as_str()).collect();
+        let nodes = Vec::from_iter(nodes).join(", ");
         let text = format!("{playbook} on {nodes} passed every safety check, but {}", first.hold.text);
         Some(Statement { at_ms: Some(*at_ms), ..statement(text, chances.iter().map(|(_, block)| block.seq)) })
     };

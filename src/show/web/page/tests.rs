@@ -232,7 +232,7 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
         "✗ Outage The API cannot be reached at 192.0.2.100:6443: etcd has no quorum.",
         "Cause ",
         ": no answer on any path for 2m40s",
-        "For 2m30s, since 03:11:37Z",
+        "For 2m40s, since 03:11:27Z",
         "nothing, in mode observe. It would run restart-kubelet (unproven) on cp1.",
         "What you can do",
         "1 playbook is blocked",

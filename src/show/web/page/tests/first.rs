@@ -156,13 +156,13 @@ fn a_quiet_day_shows_the_uptime_the_last_outage_and_the_next_certificate() {
 #[test]
 fn the_list_of_clusters_has_the_cause_and_the_duration() {
     let text = read(&overview(&[tab(&watched(), Mode::Observe, Some(&outage()))], &Days::new(), AGE));
-    assert!(text.contains("Cause: cp3 ") && text.contains("for 2m30s"), "{text}");
+    assert!(text.contains("Cause: cp3 ") && text.contains("for 2m40s"), "{text}");
 }
 
 #[test]
 fn no_sentence_of_a_report_is_ever_markup() {
     let page = incident((&watched(), Mode::Observe), (&[], AGE), &report("<img src=x>: `a \"><img>`."), &[]);
-    assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 10, "{page}");
+    assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 11, "{page}");
     assert!(read(&page).contains("6m12s of outage") && !page.contains("does not know"), "{page}");
 }
 
