@@ -62,14 +62,13 @@ impl Page {
         self.parts.push(Part::Line(vec![tame(text)]));
     }
 
-    /// Adds the first line of a text. A page without a limit shows all of it.
+    /// Adds the first line of a text, which is left out if nothing else can go. A page without a limit shows all of it.
     pub(crate) fn clipped(&mut self, text: &str, indent: usize) {
-        let lines = wrap(text, indent, COLUMNS);
-        if lines.len() == 1 || self.lines == usize::MAX {
-            return self.parts.push(Part::Line(lines));
+        let mut lines = wrap(text, indent, COLUMNS);
+        if lines.len() > 1 && self.lines != usize::MAX {
+            lines = wrap(text, indent, COLUMNS - 2).into_iter().take(1).map(|line| line + " …").collect();
         }
-        let first = wrap(text, indent, COLUMNS - 2).into_iter().take(1);
-        self.parts.push(Part::Line(first.map(|line| line + " …").collect()));
+        self.parts.push(Part::Yielding(vec![Vec::new(), lines]));
     }
 
     /// Adds a text that loses its last lines, down to so many, if nothing else can go.
@@ -124,36 +123,46 @@ impl Page {
 
     /// The lines of the page.
     pub(crate) fn into_lines(mut self) -> Vec<String> {
+        let mut is_last_list_cut = false;
         loop {
-            let missing = self.what_is_missing();
-            let lines: Vec<String> = self.parts.iter().flat_map(|part| part.lines(&missing)).collect();
+            let lines = self.lines_with(&self.what_is_missing());
             if rows(&lines) <= self.lines {
                 return lines;
             }
-            if !self.shorten() {
-                // With nothing else to give up, the line about what is missing goes, too.
-                return self.parts.iter().flat_map(|part| part.lines("")).collect();
+            if self.shorten() {
+                continue;
             }
+            // The line about what is missing goes, too, if that saves the last list or if nothing else is left.
+            let bare = self.lines_with("");
+            if !is_last_list_cut && rows(&bare) <= self.lines || !self.remove_entry(true) {
+                return bare;
+            }
+            is_last_list_cut = true;
         }
     }
 
-    /// Takes something away; false: nothing is left that may go.
-    fn shorten(&mut self) -> bool {
-        let loses_entry = |part: &mut Part, is_cut_last: bool| match part {
+    fn lines_with(&self, missing: &str) -> Vec<String> {
+        self.parts.iter().flat_map(|part| part.lines(missing)).collect()
+    }
+
+    /// Removes the last entry of the lists of this kind; false: they are empty.
+    fn remove_entry(&mut self, is_cut_last: bool) -> bool {
+        self.parts.iter_mut().rev().any(|part| match part {
             Part::List(list) if list.is_cut_last == is_cut_last => {
                 list.entries.pop().map(|_| list.missing += 1).is_some()
             }
             _ => false,
-        };
+        })
+    }
+
+    /// Takes something away; false: only the lists that are cut last could still be shortened.
+    fn shorten(&mut self) -> bool {
         let shrinks = |part: &mut Part| if let Part::Shrinking(forms) = part { forms.pop().is_some() } else { false };
         let yields = |part: &mut Part| match part {
             Part::Yielding(forms) => forms.len() > 1 && forms.pop().is_some(),
             _ => false,
         };
-        self.parts.iter_mut().rev().any(|part| loses_entry(part, false))
-            || self.parts.iter_mut().any(shrinks)
-            || self.parts.iter_mut().any(yields)
-            || self.parts.iter_mut().any(|part| loses_entry(part, true))
+        self.remove_entry(false) || self.parts.iter_mut().any(shrinks) || self.parts.iter_mut().any(yields)
     }
 
     /// `2 risks, 5 playbooks`; empty if everything is shown.

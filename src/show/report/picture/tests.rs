@@ -154,16 +154,24 @@ fn steps_stand_below_the_cause_and_the_table_gives_way_to_them() {
     headline.next = (1..=6).map(|number| format!("Step {number}, {}", "which is long, ".repeat(6))).collect();
     headline.changed = Some("cp1 was upgraded, ".repeat(9));
     (headline.owner, headline.runbook) = (Some("Ann".to_owned()), Some("https://wiki.example/etcd".to_owned()));
-    let lines = status(&state, &[], "defib", 22);
-    let labels: Vec<&str> =
-        lines[1..].iter().map(|line| line.get(..10).unwrap_or("").trim()).filter(|label| !label.is_empty()).collect();
-    let expected = ["affects", "why", "you  1.", "2.", "3.", "4.", "5.", "defib", "changed", "owner", "runbook"];
-    assert_eq!((&labels[..11], lines.len() <= 22), (&expected[..], true), "{lines:#?}");
-    let cause = state.headline.cause.as_deref().unwrap();
-    assert!(flat(&lines.join("\n")).contains(&flat(cause)), "the cause is never cut: {lines:#?}");
-    assert!(lines.last().unwrap().contains("not shown: 1 step"), "{lines:#?}");
-    let text = lines.join("\n");
-    assert!(text.contains("(likely) cp1 does not") && text.contains(" …\n  owner   Ann") && !text.contains("WHERE"));
+    let labels = |lines: &[String]| {
+        let labels = lines[1..].iter().map(|line| line.get(..10).unwrap_or("").trim());
+        Vec::from_iter(labels.filter(|label| !label.is_empty() && !label.contains('…'))).join(", ")
+    };
+    let all_steps = "affects, why, you  1., 2., 3., 4., 5., 6., defib";
+    for (height, expected) in [
+        (23, format!("{all_steps}, changed, owner, runbook")),
+        (20, format!("{all_steps}, owner, runbook")),
+        (19, "affects, why, you  1., 2., 3., 4., defib, owner, runbook".to_owned()),
+    ] {
+        let lines = status(&state, &[], "defib", height);
+        assert!(labels(&lines).starts_with(&expected) && lines.len() <= height, "{height}: {lines:#?}");
+        let (text, cause) = (flat(&lines.join("\n")), state.headline.cause.as_deref().unwrap());
+        assert!(text.contains(&flat(&format!("(likely) {cause}"))), "the cause is never cut: {lines:#?}");
+        assert_eq!(text.contains("not shown: 2 steps"), height == 19, "{lines:#?}");
+        assert_eq!(text.contains("… owner Ann"), height == 23, "{lines:#?}");
+        assert!(!text.contains("WHERE"), "{lines:#?}");
+    }
     assert!(status(&state, &[], "defib", 40).join("\n").contains("WHERE"));
 }
 
