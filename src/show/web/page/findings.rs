@@ -22,7 +22,7 @@ pub(in super::super) fn page(tabs: &[Tab], age: Age) -> String {
                 }
             }
         }
-        @for rule in &rules { (finding(rule)) }
+        div.finding-list { @for rule in &rules { (finding(rule)) } }
     };
     frame::page("findings", tabs, None, age, None, &main)
 }
@@ -34,15 +34,15 @@ fn finding(rule: &Rule) -> Markup {
     let causes = diagnosis::map::causes(rule).filter(|(cause, _)| needed(cause.part));
     let causes: Vec<_> = causes.map(|(cause, _)| cause.name).collect();
     html! {
-        section.card.finding id=(rule.name) {
+        section.card id=(rule.name) {
             h2 {
                 @if let Some(level) = Level::of_rule(rule.name) { (words::sign(level)) " " }
-                (words::capital(&about(rule.title))) " " code.quiet { (rule.name) }
+                (words::capital(&about(rule.title))) " " code { (rule.name) }
             }
             p { (words::typed(&words::capital(rule.meaning))) "." }
             ol { @for step in rule.next { li { (words::typed(&about(step))) } } }
             @if rule.steps(false) != rule.next {
-                p { "Without Talos, such as on kubeadm:" }
+                p { "Without Talos:" }
                 ol {
                     @for step in rule.steps(false) {
                         @match rule.next.iter().position(|same| same == step) {
@@ -53,7 +53,7 @@ fn finding(rule: &Rule) -> Markup {
                 }
             }
             @if !causes.is_empty() {
-                p.quiet {
+                small {
                     "Possible causes:"
                     @for cause in &causes { " " a href={ "#" (cause) } { (cause) } }
                 }
@@ -79,6 +79,7 @@ mod tests {
         let links = page.split("href=\"#").skip(1).filter_map(|rest| rest.split('"').next());
         let wrong: Vec<&str> = links.filter(|name| *name != "main" && diagnosis::rule(name).is_none()).collect();
         assert!(wrong.is_empty(), "{wrong:?}");
-        assert!(page.len() < 128 * 1024 && !page.contains("{node}") && !page.contains("{address}"));
+        assert!(page.len() < 128 * 1024, "{} bytes", page.len());
+        assert!(!page.contains("{node}") && !page.contains("{address}"));
     }
 }
