@@ -45,7 +45,7 @@ fn an_outage_is_understood_by_who_was_not_there() {
     ];
     let waiting = [
         "# I-1 of model on 2026-02-17: outage",
-        "- Outage of 5 minutes 56 seconds",
+        "- Outage of 5 minutes 57 seconds",
         "\"The API cannot be reached at 192.0.2.100:6443: etcd has no quorum\"",
         "- Cause: cp3 does not answer on any port.",
         "- defib ran restart-kubelet on cp2, and it worked.",

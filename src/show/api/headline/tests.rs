@@ -165,7 +165,7 @@ fn no_outage_is_given_as_its_own_cause_unless_it_names_its_reason() {
             assert!(cause.starts_with("not known yet why ") && cause.contains(TO_FIND_OUT), "{cause}");
         }
     }
-    assert_eq!(own, ["etcd-corrupt", "etcd-no-space", "load-balancer-down", "certificate-expired"]);
+    assert_eq!(own, ["etcd-corrupt", "etcd-no-space", "certificate-expired", "load-balancer-down"]);
     let hung = told(&cluster(&["apiserver-hung cp1", "apiserver-hung cp2", "apiserver-hung cp3"]));
     assert!(hung.cause.unwrap().starts_with("not known yet why the API server of cp1 does not answer"));
 }

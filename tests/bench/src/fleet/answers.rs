@@ -125,10 +125,14 @@ fn names(Shape { planes, workers }: Shape) -> impl Iterator<Item = String> {
     (1..=planes).map(|node| format!("cp{node}")).chain((1..=workers).map(|worker| format!("worker-{worker:04}")))
 }
 
-/// A page of the nodes' leases, if the question begins at one of their keys. No other key exists.
+/// A page of the nodes' leases, if the question begins at one of their keys, or the number of namespaces. No other key
+/// exists.
 fn leases(answer: Message, question: &[u8], shape: Shape) -> Message {
     // Behind gRPC's five bytes come the number of the first field, its length and the key.
     let from = question.get(6).and_then(|length| question.get(7..7 + usize::from(*length)));
+    if from == Some(b"/registry/namespaces/") {
+        return answer.number(4, 4);
+    }
     let Some(from) = from.filter(|from| from.starts_with(LEASES.as_bytes())) else { return answer };
     let mut keys = names(shape).map(|name| format!("{LEASES}{name}")).filter(|key| key.as_bytes() >= from);
     let revision = since_1970().as_secs() / RENEWED_EVERY_S;
