@@ -55,7 +55,7 @@ fn not_monitored(status: &Status) -> String {
     let gaps = [
         (!status.monitors(Layer::Etcd), " etcd is not monitored directly."),
         (!status.monitors(Layer::Apiserver), " The API servers are not monitored directly."),
-        (status.unknown.iter().any(hides_readiness), " defib may not list the nodes, so it cannot see NotReady."),
+        (status.unknown.iter().any(hides_readiness), " NotReady is not monitored: defib may not list the nodes."),
         (status.unknown.iter().any(is_too_large), " The nodes are not monitored: their list is too large."),
     ];
     gaps.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
