@@ -100,7 +100,9 @@ pub(super) fn judge(evidence: &Evidence) -> Verdict {
     let mut verdict = judge::judge(evidence);
     if evidence.expected.is_some() {
         // On a fast machine, defib repairs before the VIP's lease expires.
-        let during_starvation = || judge::root_between(&evidence.journal, CAUSE, evidence.first_fault, evidence.relief);
+        // The journal gets an incident up to five seconds late, which may be after the repair.
+        let until = evidence.relief.max(evidence.first_fault + KNOWN_WITHIN_MS + 1);
+        let during_starvation = || judge::root_between(&evidence.journal, CAUSE, evidence.first_fault, until);
         verdict.root = verdict.root.or_else(during_starvation);
         verdict.violations.extend(named(&evidence.journal, evidence.first_fault).err());
         for (_, record) in &evidence.journal.records {
