@@ -117,14 +117,27 @@ pub(crate) fn not_ready_node(stage: &Stage) {
         let is_named = report["sentence"].as_str().is_some_and(|text| text.contains("etcd is not monitored directly"));
         (code, &report["state"]) == (0, &"well".into()) && is_named
     });
-    let hung = Fault::Hang(Node::Cp2, Some(defib_lab::Part::Containerd));
-    stage.lab.break_(hung).unwrap();
+    // containerd cannot start while a directory has its socket's name. A hung runtime would not do: the kubelet sends
+    // no status until its request times out, after two minutes.
+    let socket = stage.lab.layout().containerd_socket(Node::Cp2);
+    std::fs::remove_file(&socket).unwrap();
+    std::fs::create_dir(&socket).unwrap();
     let root = serde_json::json!({"finding": "node-not-ready", "scope": "cp2"});
-    await_that("the node is NotReady", Duration::from_secs(180), || {
-        // Each check makes new connections, and the kubelet reports only every 10 s.
+    let mut report = serde_json::Value::Null;
+    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        stage.lab.break_(Fault::Kill(Node::Cp2, defib_lab::Part::Containerd)).unwrap();
+        await_that("the node is NotReady", Duration::from_secs(180), || {
+            // Each check makes new connections, and the kubelet reports only every 10 s.
+            std::thread::sleep(Duration::from_secs(1));
+            let code;
+            (code, report) = stage.check(&config);
+            (code, &report["root"]) == (5, &root)
+        });
+    }));
+    std::fs::remove_dir(&socket).unwrap();
+    assert!(outcome.is_ok(), "{report:#}");
+    await_that("the node is Ready again", Duration::from_secs(180), || {
         std::thread::sleep(Duration::from_secs(1));
-        let (code, report) = stage.check(&config);
-        (code, &report["root"]) == (5, &root)
+        stage.check(&config).0 == 0
     });
-    stage.lab.mend(hung).unwrap();
 }
