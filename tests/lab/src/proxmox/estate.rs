@@ -22,8 +22,9 @@ use crate::node::image::hex;
 pub const STOPPED: &str = "stopped";
 /// What a healthy guest's state reads.
 pub const RUNNING: &str = "running";
-/// For how many machines one stands that burns.
-const CROWD: u64 = 6;
+/// How many guests one busy neighbour stands for. Four neighbours leave a node 2.6 % of a CPU, and 15 % once it has
+/// priority. On a fast machine, a node with 3.7 % can keep serving.
+const CROWD: u64 = 9;
 /// A template, which never runs and whose memory nobody counts.
 const TEMPLATE: u64 = 900;
 
