@@ -22,6 +22,8 @@ mod reference;
 mod said;
 #[path = "tidy/shape.rs"]
 mod shape;
+#[path = "tidy/stored_keys.rs"]
+mod stored_keys;
 #[path = "tidy/walls.rs"]
 mod walls;
 #[path = "tidy/wrap.rs"]

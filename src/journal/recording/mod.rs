@@ -15,11 +15,13 @@
 //! …                {"end":"quiet for 1m"}                                            why it ends
 //! ```
 
+mod enum_keys;
 mod keep;
 mod read;
 mod recorder;
 mod shape;
 mod shapes;
+mod struct_keys;
 
 #[cfg(test)]
 mod tests;
@@ -213,10 +215,16 @@ pub enum Line {
 }
 
 fields! {
-    Turn { now, events }
-    Wrote { now, batch, records, steps }
-    Told { kind, body }
-    Intended { step, run, playbook, node, action }
+    Turn { now: "now", events: "events" }
+    Wrote { now: "now", batch: "batch", records: "records", steps: "steps" }
+    Told { kind: "kind", body: "body" }
+    Intended {
+        step: "step",
+        run: "run",
+        playbook: "playbook",
+        node: "node",
+        action: "action",
+    }
 }
 
 impl Shape for Value {
@@ -256,7 +264,18 @@ impl Shape for Memory {
 
 fields! {
     Header {
-        program, model, cluster, incident, opened, begins, from_start, mode, settings, canaries, playbooks, saved,
+        program: "program",
+        model: "model",
+        cluster: "cluster",
+        incident: "incident",
+        opened: "opened",
+        begins: "begins",
+        from_start: "from_start",
+        mode: "mode",
+        settings: "settings",
+        canaries: "canaries",
+        playbooks: "playbooks",
+        saved: "saved",
     }
 }
 

@@ -77,38 +77,38 @@ pub(crate) fn tag(value: &Value) -> Result<(&str, &Value), Misshapen> {
     }
 }
 
-/// Structs by their fields. The value after `or` is for missing fields, which older programs did not write.
+/// Implements the storage of structs. Each field has an explicit key, so that renaming it does not change a recording.
+/// The value after `or` is the default for a key that older versions did not write.
 macro_rules! fields {
-    (@take $value:ident $field:ident) => { field($value, stringify!($field))? };
-    (@take $value:ident $field:ident $absent:expr) => {
-        if $value.get(stringify!($field)).is_none() { $absent } else { field($value, stringify!($field))? }
+    (@take $value:ident $key:literal) => { field($value, $key)? };
+    (@take $value:ident $key:literal $absent:expr) => {
+        if $value.get($key).is_none() { $absent } else { field($value, $key)? }
     };
-    ($($type:ident { $($field:ident $(or $absent:expr)?),* $(,)? })*) => {$(
+    ($($type:ident { $($field:ident: $key:literal $(or $absent:expr)?),* $(,)? })*) => {$(
         impl Shape for $type {
             fn put(&self) -> Value {
-                let $type { $($field),* } = self;
-                Value::Object(Map::from_iter([$((stringify!($field).to_owned(), $field.put())),*]))
+                Value::Object(Map::from_iter([$(($key.to_owned(), self.$field.put())),*]))
             }
 
             fn take(value: &Value) -> Result<Self, Misshapen> {
-                Ok($type { $($field: fields!(@take value $field $($absent)?)),* })
+                Ok($type { $($field: fields!(@take value $key $($absent)?)),* })
             }
         }
     )*};
 }
 
-/// Enums by their variants: without fields, with named fields, or with unnamed fields, which get names here. The value
-/// after `or` is for missing fields, which older programs did not write.
+/// Implements the storage of enums. Each variant and each of its fields has an explicit key. The variant after `or` is
+/// the default for a key that older versions did not write.
 macro_rules! variants {
-    ($(
-        $type:ident $(or $absent:ident)? { $($variant:ident $(($($part:ident),*))? $({$($field:ident),*})?),* $(,)? }
-    )*) => {$(
+    ($($type:ident $(or $absent:ident)? {$(
+        $variant:ident $(($($item:ident: $item_key:literal),*))? $({$($field:ident: $key:literal),*})?: $tag:literal
+    ),* $(,)?})*) => {$(
         impl Shape for $type {
             fn put(&self) -> Value {
                 match self {
-                    $($type::$variant $(($($part),*))? $({$($field),*})? => tagged(
-                        stringify!($variant),
-                        vec![$($((stringify!($part), $part.put())),*)? $($((stringify!($field), $field.put())),*)?],
+                    $($type::$variant $(($($item),*))? $({$($field),*})? => tagged(
+                        $tag,
+                        vec![$($(($item_key, $item.put())),*)? $($(($key, $field.put())),*)?],
                     ),)*
                 }
             }
@@ -117,9 +117,9 @@ macro_rules! variants {
                 let (name, body) = tag(value)?;
                 let _ = body;
                 match name {
-                    $(stringify!($variant) => Ok($type::$variant
-                        $(($(field(body, stringify!($part))?),*))?
-                        $({$($field: field(body, stringify!($field))?),*})?),)*
+                    $($tag => Ok($type::$variant
+                        $(($(field(body, $item_key)?),*))?
+                        $({$($field: field(body, $key)?),*})?),)*
                     other => Err(Misshapen::new(format!("{other:?} is no {}", stringify!($type)))),
                 }
             }
@@ -241,7 +241,9 @@ impl Shape for UnixMs {
     }
 }
 
-fields! { Now { mono, wall } }
+fields! {
+    Now { mono: "mono", wall: "wall" }
+}
 
 impl<T: Shape> Shape for Option<T> {
     fn put(&self) -> Value {
