@@ -13,7 +13,7 @@ use defib_engine::settings::ClusterSettings;
 use crate::api::Watched;
 use crate::config::{self, Armed, Cluster, Config};
 use crate::playbook;
-use crate::yaml::{Problems, Walk};
+use crate::yaml::{YamlErrors, YamlReader};
 
 /// Reads the configuration, loads the playbooks of its folder with `load`, and checks the playbooks that it allows.
 ///
@@ -21,8 +21,8 @@ use crate::yaml::{Problems, Walk};
 /// Every problem in the configuration and in the playbooks.
 pub fn read(
     file: &Path,
-    load: impl FnOnce(Option<&Path>) -> Result<Vec<Playbook>, Problems>,
-) -> Result<(Config, Vec<Playbook>), Problems> {
+    load: impl FnOnce(Option<&Path>) -> Result<Vec<Playbook>, YamlErrors>,
+) -> Result<(Config, Vec<Playbook>), YamlErrors> {
     let text = config::text(file)?;
     let draft = config::Draft::new(file, &text);
     let playbooks = load(folder(&draft));
@@ -45,23 +45,23 @@ fn folder<'a>(draft: &'a config::Draft<'_>) -> Option<&'a Path> {
     let folder = draft.config.as_ref()?.playbooks.as_deref()?;
     let Err(error) = std::fs::read_dir(folder) else { return Some(folder) };
     let text = format!("the folder {} cannot be read: {error}", folder.display());
-    draft.walk.problem(draft.playbooks?, text);
+    draft.walk.error(draft.playbooks?, text);
     None
 }
 
 /// An allowed playbook must exist, must be one that may be allowed, and must fit the cluster's thresholds, so that its
 /// result can be verified.
-fn link(walk: &Walk<'_>, armed: &Armed, playbooks: &[Playbook]) {
+fn link(walk: &YamlReader<'_>, armed: &Armed, playbooks: &[Playbook]) {
     let Armed { playbook: name, place, thresholds } = armed;
     let find = |name: &str| playbooks.iter().find(|playbook| playbook.name == name);
     let names = playbooks.iter().map(|playbook| playbook.name.as_str());
-    let Some(playbook) = walk.word(*place, name, "playbook", find, names) else { return };
+    let Some(playbook) = walk.keyword(*place, name, "playbook", find, names) else { return };
     if playbook.only_by_hand() {
         let text = format!("{name} erases what a machine keeps: it cannot be armed, only asked for (defib recover)");
-        walk.problem(*place, text);
+        walk.error(*place, text);
     }
     if let Some(why) = playbook::too_short(&playbook.steps, &playbook.verify, thresholds) {
-        walk.problem(*place, format!("{name} could never be verified: {why}"));
+        walk.error(*place, format!("{name} could never be verified: {why}"));
     }
 }
 
@@ -303,7 +303,7 @@ mod tests {
         std::fs::write(&file, with("    arm: [restart-kubelet, replace-removed-member]")).unwrap();
         let shown = read(&file, |given| playbook::load(playbook::SHIPPED, given)).unwrap_err();
         assert_eq!(shown.0.len(), 1);
-        let text = &shown.0[0].text;
+        let text = &shown.0[0].message;
         assert!(text.starts_with("replace-removed-member erases") && text.contains("cannot be armed"), "{shown}");
     }
 
@@ -319,13 +319,13 @@ mod tests {
         };
         let shown = read(&file, load).unwrap_err();
         assert_eq!(shown.0.len(), 1);
-        assert!(shown.0[0].text.ends_with("; did you mean \"restart-kubelet\""), "{shown}");
+        assert!(shown.0[0].message.ends_with("; did you mean \"restart-kubelet\""), "{shown}");
         // All mistakes are reported at once, each with its line: the folder, the mode, and the unknown playbook.
         std::fs::write(&file, with("    arm: [restart-kubelett]\nplaybooks: gone\nmode: atc")).unwrap();
         let shown = read(&file, |given| playbook::load(playbook::SHIPPED, given)).unwrap_err();
         let lines: Vec<usize> = shown.0.iter().map(|problem| problem.line).collect();
         assert_eq!(lines, [4, 5, 6], "{shown}");
-        assert!(shown.0[1].text.contains("gone cannot be read"), "{shown}");
+        assert!(shown.0[1].message.contains("gone cannot be read"), "{shown}");
         std::fs::write(&file, with("    arm: [restart-kubelet]")).unwrap();
         let (config, playbooks) = read(&file, |given| playbook::load(playbook::SHIPPED, given)).unwrap();
         assert_eq!((config.clusters[0].arm[0].as_str(), playbooks.len()), ("restart-kubelet", playbook::SHIPPED.len()));
@@ -344,7 +344,7 @@ mod tests {
         let shown = read(&file, load).unwrap_err();
         assert_eq!(shown.0.len(), 1, "{shown}");
         assert!(
-            shown.0[0].text.starts_with("restart-kubelet could never be verified: within 3m is shorter"),
+            shown.0[0].message.starts_with("restart-kubelet could never be verified: within 3m is shorter"),
             "{shown}"
         );
         std::fs::write(

@@ -56,7 +56,7 @@ use crate::journal::{Body, JournalError, NewRecord, WriteBatch};
 use crate::lifeline::Lifelines;
 use crate::logs::Folder;
 use crate::metrics;
-use crate::shown::causes;
+use crate::sanitize::format_error_chain;
 use crate::web::{self, Listening};
 pub use binding::as_the_daemon_sees;
 use kept::Kept;
@@ -198,7 +198,7 @@ async fn round(
     mut ends: Ends,
 ) -> Result<Left, DaemonError> {
     let Kept { clock, journal, mut binding, watched, heirs, interrupted, unended, damaged, lived_until_ms } = kept;
-    let without_journal = journal.as_ref().err().map(|error| causes(error));
+    let without_journal = journal.as_ref().err().map(|error| format_error_chain(error));
     if let Some(why) = &without_journal {
         tracing::error!("observing only, nothing will be started: {why}");
     }
@@ -218,7 +218,7 @@ async fn round(
         ..started(&settings)
     };
     let (events, mut incoming) = mpsc::channel(EVENTS_MAX);
-    let journal = journal.map(Arc::new).map_err(|error| causes(&error));
+    let journal = journal.map(Arc::new).map_err(|error| format_error_chain(&error));
     let kept = journal.as_ref().map(Arc::downgrade).unwrap_or_default();
     let saved = binding.saved(clock.now()).clone();
     let parts = Parts {
@@ -267,7 +267,7 @@ async fn round(
             let watched = driver.ports.binding.unwritten();
             driver.ports.append(WriteBatch { watched, ..WriteBatch::default() });
         }
-        let wake = clock.instant(wake.unwrap_or_else(|| clock.tick()).max(clock.tick()));
+        let wake = clock.to_instant(wake.unwrap_or_else(|| clock.tick()).max(clock.tick()));
         tokio::select! {
             biased;
             why = next_word(&mut ends) => {

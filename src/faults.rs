@@ -13,9 +13,9 @@ use crate::hypervisor::proxmox::api as proxmox;
 use crate::keys::{self, KeysError};
 use crate::lifeline::kubeconfig::{self, KubeconfigError};
 use crate::notify::{self, SendError};
-use crate::secret::{self, SecretError, Use};
-use crate::shown::causes;
-use crate::{file, private};
+use crate::sanitize::format_error_chain;
+use crate::secret::{self, SecretError, SecretKind};
+use crate::{file, private_files};
 
 /// One problem with a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub fn of(config: &Config) -> Vec<Fault> {
     let fault = |cluster: &Cluster, what: &str, named: &Path, fault: &dyn std::error::Error| Fault {
         place: place(config, named).unwrap_or_else(|| config.file.display().to_string()),
         whose: format!("{what} of {}", cluster.name),
-        text: causes(fault),
+        text: format_error_chain(fault),
         blinds: None,
         is_warning: false,
     };
@@ -102,7 +102,7 @@ fn listener(config: &Config) -> Option<Fault> {
     let listen = config.metrics_listen.as_ref()?;
     let error = keys::fault(listen)?;
     let is_warning = matches!(error, KeysError::Tls(TlsError::Expired { .. } | TlsError::NotYet { .. }));
-    let text = causes(&error);
+    let text = format_error_chain(&error);
     let named = match error {
         KeysError::Tls(error) => file_of(&CredentialError::Tls(error)),
         KeysError::Token(_) => listen.token.clone(),
@@ -124,12 +124,12 @@ pub(crate) fn of_receiver(config: &Config, to: &Receiver) -> Vec<Fault> {
         // A person may have written the address itself instead of its file's path, so the path is not shown.
         format!("the file cannot be used: {error}{way_out}")
     };
-    let line = |named: &Path, used| secret::read(named, used).map_err(unusable);
+    let line = |named: &Path, used| secret::read_secret(named, used).map_err(unusable);
     let said = |error: Option<SendError>| error.map_or(Ok(()), |error| Err(error.to_string()));
-    let address = |named: &Path| said(notify::address_fault(to, &line(named, Use::Text)?));
-    let topic = |named: &Path| said(notify::topic_fault(&line(named, Use::Text)?));
+    let address = |named: &Path| said(notify::address_fault(to, &line(named, SecretKind::Text)?));
+    let topic = |named: &Path| said(notify::topic_fault(&line(named, SecretKind::Text)?));
     let authority = |named: &Path| {
-        file::read(named, 0).map_err(|error| unusable(error.into()))?;
+        file::read_limited(named, 0).map_err(|error| unusable(error.into()))?;
         said(notify::authority_fault(named))
     };
     let program = to.command.first().map(PathBuf::from);
@@ -137,8 +137,8 @@ pub(crate) fn of_receiver(config: &Config, to: &Receiver) -> Vec<Fault> {
         (to.url.as_ref(), &address),
         (to.seen_url.as_ref(), &topic),
         (program.as_ref(), &|named| said(notify::program_fault(named))),
-        (to.token.as_ref(), &|named| line(named, Use::Token).map(drop)),
-        (to.secret.as_ref(), &|named| file::line(named).map(drop).map_err(|error| unusable(error.into()))),
+        (to.token.as_ref(), &|named| line(named, SecretKind::Token).map(drop)),
+        (to.secret.as_ref(), &|named| file::read_first_line(named).map(drop).map_err(|error| unusable(error.into()))),
         (to.ca.as_ref(), &authority),
     ];
     files.into_iter().filter_map(|(named, check)| receiver_fault(config, to, named?, check)).collect()
@@ -146,12 +146,12 @@ pub(crate) fn of_receiver(config: &Config, to: &Receiver) -> Vec<Fault> {
 
 /// Doubtful settings of a receiver, with which its messages are still sent.
 pub(crate) fn receiver_warnings(config: &Config, to: &Receiver) -> Vec<Fault> {
-    let signing_secret = |named: &Path| match secret::read(named, Use::Text) {
+    let signing_secret = |named: &Path| match secret::read_secret(named, SecretKind::Text) {
         Ok(_) | Err(SecretError::Read(_)) => Ok(()),
         Err(error) => Err(format!("defib signs with the whole first line of `secret-file`, but {error}")),
     };
     let proxy = |named: &Path| {
-        let error = file::line(named).ok().and_then(|address| notify::proxy_fault(&address));
+        let error = file::read_first_line(named).ok().and_then(|address| notify::proxy_fault(&address));
         error.map_or(Ok(()), |error| Err(error.to_string()))
     };
     let files: [(Option<&PathBuf>, &Check<'_>); 2] = [(to.secret.as_ref(), &signing_secret), (to.url.as_ref(), &proxy)];
@@ -182,14 +182,16 @@ fn beneath(config: &Config, Hypervisor { name, proxmox }: &Hypervisor) -> Vec<Fa
         is_warning: false,
     };
     let ca = match &proxmox.trust {
-        Trust::Ca(file) => proxmox::accepting(&proxmox.trust).err().map(|error| fault(file, causes(&error))),
+        Trust::Ca(file) => {
+            proxmox::accepting(&proxmox.trust).err().map(|error| fault(file, format_error_chain(&error)))
+        }
         Trust::Fingerprints(_) => None,
     };
     let secret = |token: &Token| {
         let Token { id, secret_file } = token;
         let text = match proxmox::authorization(token) {
-            Err(error) => causes(&error),
-            Ok(_) if private::is_open_to_all(secret_file) => {
+            Err(error) => format_error_chain(&error),
+            Ok(_) if private_files::is_world_readable(secret_file) => {
                 format!("every user of this host can read the secret of {id}: run chmod 600 {}", secret_file.display())
             }
             Ok(_) => return None,

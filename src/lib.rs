@@ -13,7 +13,8 @@ pub mod faults;
 
 // The tests and the benchmarks reach every part through this crate, as its own modules do.
 pub use defib_base::{
-    awake, clock, file, kubeconfig, listener, nets, pem, private, promtext, secret, shown, user, wall, yaml,
+    awake_time, clock, file, kubeconfig, listener, pem, private_files, promtext, sanitize, secret, subsystem_health,
+    user, wall_clock, yaml,
 };
 pub use defib_clusters::{authority, client, clients, execute, hypervisor, keys, lifeline, logs, observe, snapshot};
 pub use defib_config as config;

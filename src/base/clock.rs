@@ -1,5 +1,5 @@
-//! The clocks, read in one place. The engine's [`Tick`] counts from the start of the process. In a rehearsal, the loop
-//! that plays it sets the clock.
+//! The only place that reads the clocks. The engine's [`Tick`] counts from process start. In a rehearsal, the
+//! simulation loop sets the clock.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,34 +7,33 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use defib_engine::time::{Now, Tick, UnixMs};
 
-/// A moment by the machine's uptime, which no clock change affects: the boot's id, and the time since that boot.
+/// An instant expressed as boot ID and uptime, which clock changes do not affect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Boot {
-    /// The boot's id.
+pub struct BootTime {
     pub id: String,
     /// The time since that boot, including sleep.
-    pub up: Duration,
+    pub uptime: Duration,
 }
 
-impl Boot {
-    /// How long ago `earlier` was; `None` if the machine has rebooted since. If the uptime went back, no time has
-    /// passed.
+impl BootTime {
+    /// Returns the time since `earlier`, or `None` if the machine has rebooted since. Zero if the uptime went
+    /// backwards.
     #[must_use]
-    pub fn since(&self, earlier: &Boot) -> Option<Duration> {
-        (self.id == earlier.id).then(|| self.up.saturating_sub(earlier.up))
+    pub fn duration_since(&self, earlier: &BootTime) -> Option<Duration> {
+        (self.id == earlier.id).then(|| self.uptime.saturating_sub(earlier.uptime))
     }
 }
 
 /// The machine's boot id and uptime, including sleep. They show how much time passed between two processes, even if the
 /// wall clock was changed. `None` if the kernel does not report them.
 #[must_use]
-pub fn boot() -> Option<Boot> {
+pub fn current_boot_time() -> Option<BootTime> {
     static ID: OnceLock<Option<String>> = OnceLock::new();
-    let read = || Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned());
-    let id = ID.get_or_init(read).clone()?;
+    let read_id = || Some(std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned());
+    let id = ID.get_or_init(read_id).clone()?;
     let uptime = std::fs::read_to_string("/proc/uptime").ok()?;
     let seconds: f64 = uptime.split(' ').next()?.parse().ok()?;
-    Some(Boot { id, up: Duration::try_from_secs_f64(seconds).ok()? })
+    Some(BootTime { id, uptime: Duration::try_from_secs_f64(seconds).ok()? })
 }
 
 /// A monotonic origin that observations and the driver share.
@@ -42,14 +41,14 @@ pub fn boot() -> Option<Boot> {
 pub struct Clock {
     origin: Instant,
     /// `None`: real time.
-    modelled: Option<(Hand, UnixMs)>,
+    simulated: Option<(SimulatedClockHandle, UnixMs)>,
 }
 
-/// Sets a model's clock.
+/// Sets a simulated clock.
 #[derive(Clone, Copy, Debug)]
-pub struct Hand(&'static AtomicU64);
+pub struct SimulatedClockHandle(&'static AtomicU64);
 
-impl Hand {
+impl SimulatedClockHandle {
     /// Sets the time.
     pub fn set(self, tick: Tick) {
         self.0.store(tick.0, Ordering::Relaxed);
@@ -60,22 +59,22 @@ impl Clock {
     /// Starts counting. The origin is tick 0.
     #[must_use]
     pub fn start() -> Clock {
-        Clock { origin: Instant::now(), modelled: None }
+        Clock { origin: Instant::now(), simulated: None }
     }
 
-    /// A model's clock. It stands at tick 0, whose wall-clock time is `begins`, until its [`Hand`] is set. Its eight
-    /// bytes are never freed: a process rehearses only once.
+    /// Creates a simulated clock. It stays at tick 0, whose wall-clock time is `start_time`, until its
+    /// [`SimulatedClockHandle`] is set. Leaks eight bytes: a process runs only one rehearsal.
     #[must_use]
-    pub fn modelled(begins: UnixMs) -> (Clock, Hand) {
-        let hand = Hand(Box::leak(Box::new(AtomicU64::new(0))));
-        (Clock { origin: Instant::now(), modelled: Some((hand, begins)) }, hand)
+    pub fn simulated(start_time: UnixMs) -> (Clock, SimulatedClockHandle) {
+        let handle = SimulatedClockHandle(Box::leak(Box::new(AtomicU64::new(0))));
+        (Clock { origin: Instant::now(), simulated: Some((handle, start_time)) }, handle)
     }
 
     /// Milliseconds since the start; in a rehearsal, of virtual time.
     #[must_use]
     pub fn tick(&self) -> Tick {
-        if let Some((hand, _)) = self.modelled {
-            return Tick(hand.0.load(Ordering::Relaxed));
+        if let Some((handle, _)) = self.simulated {
+            return Tick(handle.0.load(Ordering::Relaxed));
         }
         Tick(u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
@@ -83,17 +82,17 @@ impl Clock {
     /// The monotonic and the wall-clock time.
     #[must_use]
     pub fn now(&self) -> Now {
-        if let Some((_, begins)) = self.modelled {
+        if let Some((_, start_time)) = self.simulated {
             let mono = self.tick();
-            return Now { mono, wall: begins.after(Duration::from_millis(mono.0)) };
+            return Now { mono, wall: start_time.after(Duration::from_millis(mono.0)) };
         }
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
         Now { mono: self.tick(), wall: UnixMs(i64::try_from(wall).unwrap_or(i64::MAX)) }
     }
 
-    /// The instant of a tick, for timers. It has no meaning for a model's clock.
+    /// Converts a tick to an instant, for timers. Meaningless for a simulated clock.
     #[must_use]
-    pub fn instant(&self, tick: Tick) -> Instant {
+    pub fn to_instant(&self, tick: Tick) -> Instant {
         self.origin + Duration::from_millis(tick.0)
     }
 }
@@ -103,9 +102,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_boot_is_known_here_and_to_the_shipped_service() {
-        let (first, second) = (boot().unwrap(), boot().unwrap());
-        assert!(!first.id.is_empty() && second.since(&first).is_some_and(|passed| passed < Duration::from_secs(60)));
+    fn boot_time_is_readable_here_and_in_the_systemd_unit() {
+        let (first, second) = (current_boot_time().unwrap(), current_boot_time().unwrap());
+        assert!(
+            !first.id.is_empty()
+                && second.duration_since(&first).is_some_and(|passed| passed < Duration::from_secs(60))
+        );
         let unit = include_str!("../../deploy/defib.service");
         assert!(!unit.lines().any(|line| line == "ProcSubset=pid"), "it hides the boot's id and the uptime");
     }

@@ -1,18 +1,18 @@
-//! What every other part of defib stands on: clocks, files, YAML, PEM, and text from outside.
+//! Utilities for all other parts of defib: clocks, files, YAML, PEM and untrusted text.
 //!
-//! It knows nothing of clusters or of the configuration.
+//! Knows nothing about clusters or the configuration.
 
-pub mod awake;
+pub mod awake_time;
 pub mod clock;
 pub mod file;
 pub mod kubeconfig;
 pub mod listener;
-pub mod nets;
 pub mod pem;
-pub mod private;
+pub mod private_files;
 pub mod promtext;
+pub mod sanitize;
 pub mod secret;
-pub mod shown;
+pub mod subsystem_health;
 pub mod user;
-pub mod wall;
+pub mod wall_clock;
 pub mod yaml;

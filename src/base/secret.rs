@@ -1,93 +1,92 @@
-//! Reads the files of one line that people bring: a token, a secret, or an address that may be one.
+//! Reads the one-line files that operators supply: a token, a secret, or a URL that may be secret.
 //!
-//! Such a line is copied from a web page, a shell or another file, and often brings something along. defib does not
-//! guess which part was meant: it refuses the line with the cause, before anything is sent. No error repeats the line.
-//! Left out: the encodings of a text (`file`), and whether an address leads anywhere (`notify`).
+//! Such a line is copied from a web page, a shell or another file, and often includes extra text. defib does not guess
+//! which part was meant: it rejects the line with the cause, before anything is sent. No error includes the line. Does
+//! not handle text encodings (`file`) or check that a URL is reachable (`notify`).
 
 use std::io;
 use std::path::Path;
 
 use crate::file;
 
-/// What the line is for.
+/// What the line is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Use {
-    /// It is sent in a header of HTTP, so it is ASCII.
+pub enum SecretKind {
+    /// Sent in an HTTP header, so it must be ASCII.
     Token,
-    /// An address, or a secret that signs. It may have letters of any language.
+    /// A URL or a signing secret. May contain non-ASCII characters.
     Text,
 }
 
 /// Why a file has no usable line.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
-    /// The file cannot be read, is no text, or its first line is empty or too long.
+    /// The file cannot be read or is not text, or its first line is empty or too long.
     #[error(transparent)]
     Read(#[from] io::Error),
-    /// SOPS encrypted it.
-    #[error("{}", file::DECRYPT)]
+    /// The file is encrypted with SOPS.
+    #[error("{}", file::DECRYPT_HINT)]
     Encrypted,
-    /// It is a table, as `pveum` prints it.
+    /// The file contains a table, as `pveum` prints it.
     #[error("it holds a table: write only the value into the file")]
     Table,
-    /// It begins with a comment.
+    /// The file begins with a comment.
     #[error("its first line is a comment: write the value into the first line")]
     Comment,
     /// The value is in quotes.
     #[error("its first line is in quotes: remove them")]
     Quoted,
-    /// It is a header of HTTP, or the value of one.
+    /// The line is an HTTP header, or the value of one.
     #[error("its first line begins with `{0}`: write only the token, defib adds the rest")]
     Header(&'static str),
-    /// It is a line of an environment file.
+    /// The line is from an environment file.
     #[error("its first line has the form NAME=VALUE: write only the value")]
     Assignment,
-    /// It has a character that people do not see, or one that a header cannot carry.
+    /// The line has an invisible character, or one that a header cannot carry.
     #[error("character {column} of its first line is U+{:04X}, which does not belong there: remove it", u32::from(*.character))]
     Character {
-        /// Its place in the value, from 1.
+        /// The 1-based position in the value.
         column: usize,
-        /// The character.
         character: char,
     },
 }
 
-/// The words before a token in a request.
-const HEADERS: [&str; 4] = ["Authorization:", "Bearer ", "Basic ", "PVEAPIToken="];
-/// A name in small letters counts as a name only with one of these words.
-const NAMES: [&str; 5] = ["token", "secret", "key", "password", "url"];
+/// The prefixes that precede a token in a request.
+const HEADER_PREFIXES: [&str; 4] = ["Authorization:", "Bearer ", "Basic ", "PVEAPIToken="];
+/// A lowercase name counts as a variable name only if it contains one of these words.
+const VARIABLE_KEYWORDS: [&str; 5] = ["token", "secret", "key", "password", "url"];
 /// A random secret may begin with a capital or two and an equals sign.
-const NAME_BYTES_MIN: usize = 3;
+const MIN_VARIABLE_BYTES: usize = 3;
 
-/// The first line of the file, without the spaces around it.
+/// Returns the trimmed first line of the file.
 ///
 /// # Errors
 /// [`SecretError`]: the file cannot be read, or the line is more than a value.
-pub fn read(path: &Path, used: Use) -> Result<String, SecretError> {
-    let text = file::beginning(path)?;
-    if file::is_encrypted(&text) {
+pub fn read_secret(path: &Path, kind: SecretKind) -> Result<String, SecretError> {
+    let text = file::read_head(path)?;
+    if file::is_sops_encrypted(&text) {
         return Err(SecretError::Encrypted);
     }
     let line = file::first_line(&text)?;
-    fault(line, used).map_or_else(|| Ok(line.to_owned()), Err)
+    find_error(line, kind).map_or_else(|| Ok(line.to_owned()), Err)
 }
 
-fn fault(line: &str, used: Use) -> Option<SecretError> {
-    let begins = |word: &&str| line.get(..word.len()).is_some_and(|first| first.eq_ignore_ascii_case(word));
+fn find_error(line: &str, kind: SecretKind) -> Option<SecretError> {
+    let has_prefix = |prefix: &&str| line.get(..prefix.len()).is_some_and(|first| first.eq_ignore_ascii_case(prefix));
     let quotes = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('„', '“'), ('‘', '’')];
-    let odd = |c: char| c.is_control() || file::is_unseen(c) || used == Use::Token && !c.is_ascii();
+    let is_invalid = |c: char| c.is_control() || file::is_invisible(c) || kind == SecretKind::Token && !c.is_ascii();
     if line.starts_with(|c| ('\u{2500}'..='\u{257f}').contains(&c)) || line.starts_with("+---") {
         Some(SecretError::Table)
     } else if line.starts_with("# ") {
         Some(SecretError::Comment)
     } else if quotes.iter().any(|(open, close)| line.strip_prefix(*open).is_some_and(|rest| rest.ends_with(*close))) {
         Some(SecretError::Quoted)
-    } else if let Some(word) = HEADERS.into_iter().find(begins) {
-        Some(SecretError::Header(word.trim_end()))
+    } else if let Some(prefix) = HEADER_PREFIXES.into_iter().find(has_prefix) {
+        Some(SecretError::Header(prefix.trim_end()))
     } else if is_assignment(line) {
         Some(SecretError::Assignment)
     } else {
-        let (index, character) = line.chars().enumerate().find(|(_, c)| odd(*c))?;
+        let (index, character) = line.chars().enumerate().find(|(_, c)| is_invalid(*c))?;
         Some(SecretError::Character { column: index + 1, character })
     }
 }
@@ -96,24 +95,24 @@ fn fault(line: &str, used: Use) -> Option<SecretError> {
 fn is_assignment(line: &str) -> bool {
     let line = line.strip_prefix("export ").unwrap_or(line);
     let Some((name, _)) = line.trim_end_matches('=').split_once('=') else { return false };
-    let (name, small) = (name.trim_end(), name.to_ascii_lowercase());
-    let is_word = name.len() >= NAME_BYTES_MIN && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    let capitals = name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
-    is_word && (capitals || NAMES.iter().any(|word| small.contains(word)))
+    let (name, lowercase) = (name.trim_end(), name.to_ascii_lowercase());
+    let is_identifier = name.len() >= MIN_VARIABLE_BYTES && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let is_uppercase = name.chars().all(|c| c.is_ascii_uppercase() || c == '_');
+    is_identifier && (is_uppercase || VARIABLE_KEYWORDS.iter().any(|keyword| lowercase.contains(keyword)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(bytes: impl AsRef<[u8]>, used: Use) -> Result<String, String> {
+    fn read_bytes(bytes: impl AsRef<[u8]>, kind: SecretKind) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), bytes).unwrap();
-        super::read(file.path(), used).map_err(|error| error.to_string())
+        super::read_secret(file.path(), kind).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn a_value_is_read_however_an_editor_saved_it() {
+    fn reads_value_in_any_encoding() {
         let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         for bytes in [
             b"tk_abc123".to_vec(),
@@ -124,20 +123,20 @@ mod tests {
             utf16("\u{feff}tk_abc123\r\n", u16::to_be_bytes),
             utf16("tk_abc123\n", u16::to_le_bytes),
         ] {
-            assert_eq!(read(&bytes, Use::Token).as_deref(), Ok("tk_abc123"), "{bytes:?}");
+            assert_eq!(read_bytes(&bytes, SecretKind::Token).as_deref(), Ok("tk_abc123"), "{bytes:?}");
         }
     }
 
     #[test]
-    fn what_only_looks_odd_is_a_value() {
+    fn accepts_unusual_but_valid_values() {
         for line in ["QUJD==", "ABCD=", "K=8f!a", "it's three words", "#1", "\"", "https://a.example/t?token=1"] {
-            assert_eq!(read(line, Use::Token).as_deref(), Ok(line));
+            assert_eq!(read_bytes(line, SecretKind::Token).as_deref(), Ok(line));
         }
-        assert_eq!(read("Grüße", Use::Text).as_deref(), Ok("Grüße"));
+        assert_eq!(read_bytes("Grüße", SecretKind::Text).as_deref(), Ok("Grüße"));
     }
 
     #[test]
-    fn what_came_along_with_a_value_is_named_and_the_value_is_not() {
+    fn error_names_the_extra_text_without_the_value() {
         for (text, cause) in [
             ("\"s3cret\"", "in quotes"),
             ("“s3cret”", "in quotes"),
@@ -154,12 +153,12 @@ mod tests {
             ("\ns3cret", "is empty"),
             (&"s3cret".repeat(2_000), "longer than 8 KiB"),
         ] {
-            for used in [Use::Token, Use::Text] {
-                let said = read(text, used).unwrap_err();
-                assert!(said.contains(cause) && !said.contains("s3cret"), "{text}: {said}");
+            for kind in [SecretKind::Token, SecretKind::Text] {
+                let error = read_bytes(text, kind).unwrap_err();
+                assert!(error.contains(cause) && !error.contains("s3cret"), "{text}: {error}");
             }
         }
-        assert!(read("Grüße", Use::Token).unwrap_err().contains("U+00FC"));
-        assert!(read(b"s3\xffcret", Use::Text).unwrap_err().contains("no text"));
+        assert!(read_bytes("Grüße", SecretKind::Token).unwrap_err().contains("U+00FC"));
+        assert!(read_bytes(b"s3\xffcret", SecretKind::Text).unwrap_err().contains("no text"));
     }
 }

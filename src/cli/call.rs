@@ -153,7 +153,7 @@ impl Caller {
         })?;
         let by = stream.peer_cred().map_err(|error| failed(&error))?.uid();
         if !believed(by, own_id(), &self.journal) {
-            return Err(CallError::Stranger { socket: self.socket.clone(), by: user::name(by) });
+            return Err(CallError::Stranger { socket: self.socket.clone(), by: user::user_at_host(by) });
         }
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;

@@ -22,7 +22,7 @@ use super::call::Caller;
 use super::credentials::rights;
 use super::{Exit, Output, again, error_line, is_model, known, out_json, real, runtime, show, status};
 use crate::api::{self, Check, Level, State, Watched};
-use crate::awake;
+use crate::awake_time;
 use crate::clients::Clients;
 use crate::clock::Clock;
 use crate::compose;
@@ -214,7 +214,7 @@ impl Looker<'_> {
         let clients = Arc::new(Clients::new(&config.clusters));
         let observer = Arc::new(Observer::through(Arc::clone(&clients), &config.canaries, clock));
         let mut pulse = JoinSet::new();
-        pulse.spawn(awake::pulse());
+        pulse.spawn(awake_time::run_heartbeat());
         Looker { config, beside, clock, settings, clients, observer, warned: false, _pulse: pulse }
     }
 

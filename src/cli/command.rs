@@ -158,7 +158,7 @@ fn ack_journal(output: Output, config: &Config) -> Exit {
     let said = |answer: Said, text: String| {
         show(&Answer { version: VERSION, model: false, answer, text, run: None, plans: Vec::new() }, output)
     };
-    let by = std::fs::metadata("/proc/self").map_or_else(|_| "unknown".to_owned(), |own| user::name(own.uid()));
+    let by = std::fs::metadata("/proc/self").map_or_else(|_| "unknown".to_owned(), |own| user::user_at_host(own.uid()));
     match Journal::acknowledge(&config.journal, Clock::start().now().wall, &by) {
         Ok(Some(loss)) => {
             let next = "a daemon that runs takes it up within some seconds";

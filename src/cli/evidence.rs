@@ -16,7 +16,7 @@ use crate::file;
 use crate::journal::recording;
 use crate::logs::{Folder, Log};
 use crate::past::Past;
-use crate::wall;
+use crate::wall_clock;
 
 /// The greatest number of bytes that are printed of one file. Logs are already limited when they are read.
 const PRINTED_MAX: u64 = 32 * 1024 * 1024;
@@ -115,7 +115,7 @@ impl Kept {
             What::Recording => "flight recording",
         };
         let node = self.node.as_ref().map_or_else(String::new, |node| format!(", {node}"));
-        let (at, size) = (wall::date_time(self.at_ms), self.bytes.div_ceil(1024));
+        let (at, size) = (wall_clock::format_date_time(self.at_ms), self.bytes.div_ceil(1024));
         format!("{at}  {what}{node}, {size} KiB:")
     }
 }
@@ -127,7 +127,7 @@ fn print(one: &Kept) -> Exit {
             log.lines().try_for_each(|line| line.map(|line| out(&line.to_string()))).map_err(|error| error.to_string())
         }
         None => {
-            let bytes = file::read(&one.file, PRINTED_MAX).map_err(|error| error.to_string());
+            let bytes = file::read_limited(&one.file, PRINTED_MAX).map_err(|error| error.to_string());
             bytes.map(|bytes| out(&format!("\n{}", String::from_utf8_lossy(&bytes))))
         }
     };

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::journal;
 use crate::report::blocked::{by_cause, whole};
 use crate::report::picture;
-use crate::yaml::choice;
+use crate::yaml::suggest_or_list;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -74,7 +74,7 @@ pub(super) fn main(typed: &Typed, config: Config, playbooks: Vec<Playbook>) -> E
     }
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
     if let Some(name) = typed.playbook.as_deref().filter(|name| !names.contains(name)) {
-        error_line(&format!("defib: no playbook {name}; {}", choice(name, &names, "there are")));
+        error_line(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
         return Exit::Misuse;
     }
     let runtime = match runtime() {

@@ -8,7 +8,7 @@ use super::{Exit, Output, error_line, out, out_json, recorded_cluster, unread, w
 use crate::config::Config;
 use crate::journal::{IntentRow, JournalError, Reader, RecordRow, Wanted};
 use crate::report::line;
-use crate::wall;
+use crate::wall_clock;
 
 /// The kinds of row that have no line. They do not count against `--limit`.
 const WITHOUT_LINE: [&str; 4] = ["layers", "state", "delivered", "heirs"];
@@ -119,7 +119,7 @@ fn print(rows: &[RecordRow], config: &Config) {
     let mut day = String::new();
     for row in rows {
         let Some(line) = line::of(&row.body) else { continue };
-        let at = wall::date_time(row.at_ms);
+        let at = wall_clock::format_date_time(row.at_ms);
         let (date, time) = at.split_once('T').unwrap_or((&at, ""));
         if date != day {
             out(&format!("{date} (UTC)"));
@@ -157,7 +157,7 @@ fn one(seq: i64, output: Output, config: &Config) -> Exit {
         out(crate::api::MODEL);
     }
     let line = line::of(&row.body).map_or_else(|| row.kind.clone(), |line| line.to_string());
-    out(&format!("#{seq}  {}  {}\n{line}", wall::date_time(row.at_ms), row.cluster));
+    out(&format!("#{seq}  {}  {}\n{line}", wall_clock::format_date_time(row.at_ms), row.cluster));
     out_json(&row.json)
 }
 

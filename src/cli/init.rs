@@ -23,12 +23,12 @@ use defib_engine::observation::EtcdMembers;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Exit, causes, error_line, out, runtime};
+use super::{Exit, error_line, format_error_chain, out, runtime};
 use crate::client::credential::Credential;
 use crate::client::kept::Kept;
 use crate::client::talos::{self as machine, Endpoint, outline};
 use crate::config::{self, KubeconfigUser, Talos};
-use crate::yaml::Problems;
+use crate::yaml::YamlErrors;
 use context::Context;
 use text::{Api, Draft};
 
@@ -137,7 +137,7 @@ fn usual_talosconfig() -> Result<PathBuf, String> {
 
 fn draft(typed: &Typed) -> Result<Draft, String> {
     let talosconfig = typed.talosconfig.clone().map_or_else(usual_talosconfig, Ok)?;
-    let outline = outline(&talosconfig, typed.context.as_deref()).map_err(|error| causes(&error))?;
+    let outline = outline(&talosconfig, typed.context.as_deref()).map_err(|error| format_error_chain(&error))?;
     let named = if typed.endpoints.is_empty() { &outline.endpoints } else { &typed.endpoints };
     let nodes = if typed.endpoints.is_empty() { outline.nodes.as_slice() } else { &[] };
     if named.is_empty() {
@@ -300,12 +300,12 @@ fn guessed(addresses: &[SocketAddr], left_out: Vec<String>) -> Plane {
 }
 
 /// The user and server of a kubeconfig's context, or the reason why defib cannot use it.
-fn api(file: &Path, context: Result<Context, Problems>) -> Result<Api, String> {
+fn api(file: &Path, context: Result<Context, YamlErrors>) -> Result<Api, String> {
     let Context { name, server, .. } =
-        context.map_err(|problems| causes(&crate::client::credential::CredentialError::from(problems)))?;
+        context.map_err(|problems| format_error_chain(&crate::client::credential::CredentialError::from(problems)))?;
     let user = KubeconfigUser { kubeconfig: file.to_owned(), context: Some(name) };
     match Credential::of_kubeconfig(&user).faults().first() {
-        Some(fault) => Err(causes(fault)),
+        Some(fault) => Err(format_error_chain(fault)),
         None => Ok(Api { user, server: server.ok().flatten() }),
     }
 }

@@ -14,9 +14,9 @@ use crate::api::VERSION;
 use crate::clock::Clock;
 use crate::config::{Cluster, Config};
 use crate::logs::{Folder, Line, Log, Stream};
-use crate::shown::escaped;
-use crate::wall;
-use crate::yaml::choice;
+use crate::sanitize::escape_invisible;
+use crate::wall_clock;
+use crate::yaml::suggest_or_list;
 
 /// How often `--follow` looks for new lines.
 const FOLLOW_EVERY: Duration = Duration::from_millis(250);
@@ -120,7 +120,7 @@ fn show(typed: &Typed, config: &Config, folder: &Folder) -> io::Result<Exit> {
         [sender] => return lines(sender, typed, config, now),
         [] => {
             let names: Vec<&str> = senders.iter().map(|sender| sender.name.as_str()).collect();
-            error_line(&format!("defib: no node {name}; {}", choice(name, &names, "there are")));
+            error_line(&format!("defib: no node {name}; {}", suggest_or_list(name, &names, "there are")));
         }
         several => {
             let clusters: Vec<&str> = several.iter().filter_map(|sender| sender.cluster.as_deref()).collect();
@@ -184,7 +184,7 @@ fn list(senders: &[Sender], output: Output, now: UnixMs) -> Exit {
 
 /// `2026-12-22T10:13:19Z, 3m20s ago`.
 fn moment(at_ms: i64, now: UnixMs) -> String {
-    format!("{}, {} ago", wall::date_time(at_ms), Human(now.since(UnixMs(at_ms))))
+    format!("{}, {} ago", wall_clock::format_date_time(at_ms), Human(now.since(UnixMs(at_ms))))
 }
 
 fn lines(sender: &Sender, typed: &Typed, config: &Config, now: UnixMs) -> io::Result<Exit> {
@@ -206,7 +206,7 @@ fn lines(sender: &Sender, typed: &Typed, config: &Config, now: UnixMs) -> io::Re
             Some(line) if wanted(&line) => {
                 found = true;
                 let json = (typed.output == Output::Json).then(|| serde_json::to_string(&line).unwrap_or_default());
-                writeln!(stdout, "{}", escaped(&json.unwrap_or_else(|| line.to_string())))
+                writeln!(stdout, "{}", escape_invisible(&json.unwrap_or_else(|| line.to_string())))
             }
             Some(_) => Ok(()),
             None if typed.follow => stdout.flush().map(|()| std::thread::sleep(FOLLOW_EVERY)),

@@ -36,8 +36,8 @@ use crate::config::{Cluster, Config, in_spite_of_mistakes};
 use crate::journal::{JournalError, Reader};
 use crate::playbook as playbooks;
 use crate::report::{COLUMNS, wrap};
-use crate::shown::{Log, causes};
-use crate::yaml::{Problems, choice};
+use crate::sanitize::{SingleLineWriter, format_error_chain};
+use crate::yaml::{YamlErrors, suggest_or_list};
 pub use exit::Exit;
 use said::{error_line, out, sentence, show};
 pub use status::status_screen;
@@ -307,7 +307,7 @@ fn beside(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> Exit) -> E
     command(config, playbooks)
 }
 
-fn read(file: &Path) -> Result<(Config, Vec<Playbook>), Problems> {
+fn read(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
     let reads = watched(file);
     let read = compose::read(file, |folder| playbooks::load(playbooks::SHIPPED, folder));
     drop(reads);
@@ -315,7 +315,7 @@ fn read(file: &Path) -> Result<(Config, Vec<Playbook>), Problems> {
 }
 
 /// Shows everything that is wrong. If there is no configuration at all, it also says how to get one.
-fn refused(file: &Path, problems: &Problems) -> Exit {
+fn refused(file: &Path, problems: &YamlErrors) -> Exit {
     let hint = if file == Path::new(CONFIG) && !file.exists() {
         format!(
             "; there is no {INSTALLED} either. If defib runs on another host, type this there. Else name a file with --config FILE or {CONFIG_VARIABLE}, or write one: defib init --help"
@@ -389,7 +389,11 @@ fn known(name: &str, config: &Config) -> Result<(), Exit> {
     if names.contains(&name) {
         return Ok(());
     }
-    error_line(&format!("defib: no cluster {name} in {}; {}", config.file.display(), choice(name, &names, "it has")));
+    error_line(&format!(
+        "defib: no cluster {name} in {}; {}",
+        config.file.display(),
+        suggest_or_list(name, &names, "it has")
+    ));
     Err(Exit::Misuse)
 }
 
@@ -448,7 +452,7 @@ fn known_node(name: &str, cluster: &Cluster) -> Result<(), Exit> {
     if names.contains(&name) {
         return Ok(());
     }
-    error_line(&format!("defib: no node {name} in {}; {}", cluster.name, choice(name, &names, "it has")));
+    error_line(&format!("defib: no node {name} in {}; {}", cluster.name, suggest_or_list(name, &names, "it has")));
     Err(Exit::Misuse)
 }
 
@@ -480,7 +484,8 @@ fn log(usual: &str) {
         ));
         tracing_subscriber::EnvFilter::new(usual)
     });
-    let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Log(std::io::stderr())).finish();
+    let subscriber =
+        tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| SingleLineWriter(std::io::stderr())).finish();
     if let Err(error) = tracing::subscriber::set_global_default(subscriber) {
         complain(&error);
     }
@@ -496,7 +501,7 @@ fn runtime() -> Result<tokio::runtime::Runtime, Exit> {
 
 /// Prints an error with all its causes, each once.
 fn complain(error: &dyn std::error::Error) {
-    error_line(&format!("defib: {}", causes(error)));
+    error_line(&format!("defib: {}", format_error_chain(error)));
 }
 
 /// JSON for programs, indented.

@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::faults;
 use crate::journal::{Event, Notice};
 use crate::notify::{Doubt, SendError, seen, tell};
-use crate::shown::escaped;
+use crate::sanitize::escape_invisible;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -63,7 +63,7 @@ async fn test(config: &Config) -> Exit {
         }
         match sent {
             Ok(said) if said.is_empty() => sentence(&format!("✓ {name} took it")),
-            Ok(said) => sentence(&format!("✓ {name} took it, and says: {}", escaped(&said))),
+            Ok(said) => sentence(&format!("✓ {name} took it, and says: {}", escape_invisible(&said))),
             Err(error) => {
                 sentence(&format!("✗ {name} did not take it: {}", why(&error)));
                 exit = Exit::CannotTell;
@@ -83,5 +83,9 @@ async fn test(config: &Config) -> Exit {
 }
 
 fn why(error: &SendError) -> String {
-    if error.said().is_empty() { error.to_string() } else { format!("{error} (it says: {})", escaped(error.said())) }
+    if error.said().is_empty() {
+        error.to_string()
+    } else {
+        format!("{error} (it says: {})", escape_invisible(error.said()))
+    }
 }

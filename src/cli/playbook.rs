@@ -13,7 +13,7 @@ use crate::compose;
 use crate::config::{self, Cluster, Config};
 use crate::playbook::{self, SHIPPED, Sheet};
 use crate::report::{COLUMNS, wrap};
-use crate::yaml::{Problems, choice};
+use crate::yaml::{YamlErrors, suggest_or_list};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
@@ -65,11 +65,11 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
 }
 
 /// The configuration; none if there is no file. Then only the shipped playbooks exist.
-fn configuration(file: &Path) -> Result<Option<Config>, Problems> {
+fn configuration(file: &Path) -> Result<Option<Config>, YamlErrors> {
     if file == Path::new(CONFIG) && !file.exists() { Ok(None) } else { config::read(file).map(Some) }
 }
 
-fn loaded(file: &Path) -> Result<(Option<Config>, Vec<Sheet>), Problems> {
+fn loaded(file: &Path) -> Result<(Option<Config>, Vec<Sheet>), YamlErrors> {
     let config = configuration(file)?;
     let folder = config.as_ref().and_then(|config| config.playbooks.as_deref());
     let sheets = sheets(folder.as_slice())?;
@@ -77,12 +77,12 @@ fn loaded(file: &Path) -> Result<(Option<Config>, Vec<Sheet>), Problems> {
 }
 
 /// The shipped playbooks and those in these files and folders. It reports what is not read there.
-fn sheets(places: &[&Path]) -> Result<Vec<Sheet>, Problems> {
+fn sheets(places: &[&Path]) -> Result<Vec<Sheet>, YamlErrors> {
     places.iter().filter_map(|place| playbook::skipped(place)).for_each(|text| error_line(&format!("defib: {text}")));
     playbook::load_sheets(SHIPPED, places)
 }
 
-fn lint(files: &[PathBuf], file: &Path) -> Result<Exit, Problems> {
+fn lint(files: &[PathBuf], file: &Path) -> Result<Exit, YamlErrors> {
     let mut places: Vec<PathBuf> = files.to_vec();
     if files.is_empty() {
         places.extend(configuration(file)?.and_then(|config| config.playbooks));
@@ -104,7 +104,7 @@ fn playbooks(sheets: &[Sheet]) -> Vec<Playbook> {
 fn show(name: &str, sheets: &[Sheet]) -> Exit {
     let Some(sheet) = sheets.iter().find(|sheet| sheet.playbook.name == name) else {
         let names: Vec<&str> = sheets.iter().map(|sheet| sheet.playbook.name.as_str()).collect();
-        error_line(&format!("defib: no playbook {name}; {}", choice(name, &names, "there are")));
+        error_line(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
         return Exit::Misuse;
     };
     // It is a comment, so that the output is a valid playbook.

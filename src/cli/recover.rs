@@ -24,7 +24,7 @@ use crate::config::{Cluster, Config, Mode};
 use crate::daemon::{self, DaemonError};
 use crate::journal::{self, Body, JournalError, NewRecord};
 use crate::report::picture;
-use crate::yaml::choice;
+use crate::yaml::suggest_or_list;
 use plan::Wanted;
 
 /// How often the progress is checked.
@@ -188,7 +188,7 @@ fn sound(typed: &Typed, cluster: &Cluster, playbooks: &[Playbook]) -> Result<(),
     };
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
     if let Some(name) = typed.playbook.as_deref().filter(|name| !names.contains(name)) {
-        return misuse(format!("no playbook {name}; {}", choice(name, &names, "there are")));
+        return misuse(format!("no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
     }
     for name in [&typed.node, &typed.confirm].into_iter().flatten() {
         known_node(name, cluster)?;

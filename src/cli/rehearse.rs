@@ -24,8 +24,8 @@ use crate::daemon::rehearsal::{self, Played, Rehearsal, Told};
 use crate::journal::Body;
 use crate::report::timeline::{Sentence, Timeline};
 use crate::report::{COLUMNS, line, typed, wrap};
-use crate::yaml::suggestion;
-use crate::{compose, faults, playbook, private};
+use crate::yaml::did_you_mean;
+use crate::{compose, faults, playbook, private_files};
 use defib_model::bystander::Seen;
 use defib_model::story::{self, Story};
 use defib_model::world;
@@ -137,7 +137,7 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
     let name = &typed.story;
     let Some(story) = story::named(name) else {
         let names: Vec<String> = story::all().into_iter().map(|story| story.name).collect();
-        let hint = suggestion(name, names.iter().map(String::as_str));
+        let hint = did_you_mean(name, names.iter().map(String::as_str));
         let hint = hint.unwrap_or_else(|| "defib rehearse --list shows all".to_owned());
         error_line(&format!("defib: no story {name}; {hint}"));
         return Exit::Misuse;
@@ -442,7 +442,7 @@ impl Folder {
         let folder = Folder { path, own };
         let text = configuration(typed, armed)?;
         let said = |error: std::io::Error| format!("cannot write {}: {error}", folder.config().display());
-        private::write(&folder.config(), &text).map_err(said)?;
+        private_files::write_atomic(&folder.config(), &text).map_err(said)?;
         Ok(folder)
     }
 

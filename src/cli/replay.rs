@@ -19,8 +19,8 @@ use crate::daemon::replay::{self, Decision, Difference, Played};
 use crate::journal::recording::{Header, Intended, Recording};
 use crate::playbook;
 use crate::report::wrap;
-use crate::wall;
-use crate::yaml::suggestion;
+use crate::wall_clock;
+use crate::yaml::did_you_mean;
 
 /// The limit on rebooted machines, as the configuration names it.
 const DISRUPTIVE: &str = "disruptive";
@@ -192,13 +192,13 @@ fn set(
 
 fn unknown(name: &str, names: &[&str]) -> String {
     let all = || format!("there are {DISRUPTIVE} and the playbooks {}", names.join(", "));
-    let hint = suggestion(name, names.iter().copied()).unwrap_or_else(all);
+    let hint = did_you_mean(name, names.iter().copied()).unwrap_or_else(all);
     format!("defib: no playbook {name} in the recording, and no finding; {hint}")
 }
 
 fn tell(recording: &Recording, changes: &[String], played: &Played) {
     let header = &recording.header;
-    let time = |now: Now| wall::time(now.wall.0);
+    let time = |now: Now| wall_clock::format_time(now.wall.0);
     let nodes = header.settings.own.nodes.len();
     if header.model {
         out(MODEL);
@@ -210,7 +210,7 @@ fn tell(recording: &Recording, changes: &[String], played: &Played) {
     let before = header.opened.mono.since(header.begins.mono);
     sentence(&format!(
         "begins {}, {} before the incident{}",
-        wall::date_time(header.begins.wall.0),
+        wall_clock::format_date_time(header.begins.wall.0),
         Human(before),
         if header.from_start { ", with the program" } else { "" }
     ));

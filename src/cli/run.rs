@@ -11,7 +11,7 @@ use crate::config::{Config, Mode};
 use crate::daemon::{self, DaemonError, Left};
 use crate::journal::{JournalError, NewRecord};
 use crate::report::line;
-use crate::wall;
+use crate::wall_clock;
 
 /// Warnings, and the state of each cluster whenever it changes.
 const USUALLY_LOGGED: &str = "warn,defib::state=info";
@@ -42,7 +42,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> Exit {
             // A reload may add other clusters.
             let named = only.is_none() || !record.cluster.is_empty() && only.as_ref() != Some(&record.cluster);
             let cluster = if named { format!("{} ", record.cluster) } else { String::new() };
-            out(&format!("{} {cluster}{line}", wall::time(record.at_ms)));
+            out(&format!("{} {cluster}{line}", wall_clock::format_time(record.at_ms)));
         }
     };
     let ended = runtime.block_on(daemon::run(config, playbooks, print));

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Exit;
 use crate::report::{COLUMNS, wrap};
-use crate::shown::escaped;
+use crate::sanitize::escape_invisible;
 
 /// Some output could not be written to stdout.
 static LOST: AtomicBool = AtomicBool::new(false);
@@ -62,7 +62,7 @@ pub(super) fn is_read() -> bool {
 /// A result line.
 pub(super) fn out(text: &str) {
     let mut stdout = io::stdout().lock();
-    wrote(writeln!(stdout, "{}", escaped(text)).and_then(|()| stdout.flush()));
+    wrote(writeln!(stdout, "{}", escape_invisible(text)).and_then(|()| stdout.flush()));
 }
 
 /// A sentence of any length, in lines that fit a terminal.
@@ -77,7 +77,7 @@ pub(super) fn show(text: &str) {
     if !paints() {
         return out(text);
     }
-    let painted: Vec<String> = escaped(text).split('\n').map(painted).collect();
+    let painted: Vec<String> = escape_invisible(text).split('\n').map(painted).collect();
     let mut stdout = io::stdout().lock();
     wrote(writeln!(stdout, "{}", painted.join("\n")).and_then(|()| stdout.flush()));
 }
@@ -116,7 +116,7 @@ pub(super) fn error_line(text: &str) {
     let lines =
         if stderr.is_terminal() && !text.contains('\n') { wrap(text, 4, COLUMNS) } else { vec![text.to_owned()] };
     for line in lines {
-        let _ = writeln!(stderr, "{}", escaped(&line));
+        let _ = writeln!(stderr, "{}", escape_invisible(&line));
     }
 }
 

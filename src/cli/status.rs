@@ -17,7 +17,7 @@ use crate::config::{Config, Mode};
 use crate::journal::{Reader, RecordRow, alive};
 use crate::past::{Cluster, Past, Stamp};
 use crate::report::{COLUMNS, line, picture, rows, wrap};
-use crate::wall;
+use crate::wall_clock;
 
 /// The greatest number of records that are read. After more records since its start, only the latest changes are shown.
 const ROWS: usize = 20_000;
@@ -60,7 +60,7 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
         if redraws {
             exit = once(typed, config, answer, said::clear);
         } else if shown.as_ref() != Some(&news) {
-            let time = || out(&format!("--- {}", wall::date_time(Clock::start().now().wall.0)));
+            let time = || out(&format!("--- {}", wall_clock::format_date_time(Clock::start().now().wall.0)));
             exit = once(typed, config, answer, || (typed.output == Output::Text).then(time).unwrap_or_default());
         }
         shown = Some(news);
@@ -196,7 +196,7 @@ fn last_action(past: &Past) -> Option<String> {
     });
     let worked = worked.map(|run| format!("{} on {} worked", run.decided.1.playbook, run.decided.1.node));
     let what = worked.or_else(|| line::of(body).map(|line| format!("{} {}", line.label, line.text)))?;
-    Some(format!("last: {what}, {}", wall::date_time(row.at_ms)))
+    Some(format!("last: {what}, {}", wall_clock::format_date_time(row.at_ms)))
 }
 
 fn live(config: &Config) -> Live {
@@ -224,7 +224,7 @@ fn mute(pid: u32, last_ms: Option<i64>, now_ms: i64) -> String {
 
 fn ago(last_ms: i64, now_ms: i64) -> String {
     let age = Duration::from_secs(u64::try_from(now_ms.saturating_sub(last_ms) / 1000).unwrap_or(0));
-    format!("{} ({} ago)", wall::date_time(last_ms), humantime::format_duration(age))
+    format!("{} ({} ago)", wall_clock::format_date_time(last_ms), humantime::format_duration(age))
 }
 
 /// The rows that still apply. `live` is the daemon's own answer; null if it does not answer.

@@ -230,7 +230,7 @@ mod tests {
     use std::path::Path;
     use std::process::Command;
 
-    use defib_base::pem::blocks;
+    use defib_base::pem::parse_blocks;
     use rustls::pki_types::UnixTime;
     use rustls::server::WebPkiClientVerifier;
     use rustls::{RootCertStore, SignatureScheme};
@@ -255,7 +255,7 @@ mod tests {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let server = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
         assert!(server.supported_verify_schemes().contains(&SignatureScheme::ECDSA_NISTP256_SHA256));
-        let leaf = CertificateDer::from(blocks(certificate.as_bytes()).unwrap().remove(0).content);
+        let leaf = CertificateDer::from(parse_blocks(certificate.as_bytes()).unwrap().remove(0).content);
         server.verify_client_cert(&leaf, &[], UnixTime::now()).map(drop)
     }
 

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use defib_base::nets::{Kind, Net};
-use defib_base::secret::{self, SecretError, Use};
-use defib_base::shown::causes;
+use defib_base::sanitize::format_error_chain;
+use defib_base::secret::{self, SecretError, SecretKind};
+use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::MetricsListen;
 use rustls::ServerConfig;
 use rustls::sign::SingleCertAndKey;
@@ -45,7 +45,8 @@ pub enum KeysError {
 /// [`KeysError`], for the first file that cannot be used.
 pub fn read(listen: &MetricsListen) -> Result<Keys, KeysError> {
     let tls = listen.pair.clone().map(|(certificate, key)| server(Part::File(certificate), Part::File(key)));
-    let token = listen.token.as_deref().map(|token| secret::read(token, Use::Token).map_err(KeysError::Token));
+    let token =
+        listen.token.as_deref().map(|token| secret::read_secret(token, SecretKind::Token).map_err(KeysError::Token));
     Ok(Keys { tls: tls.transpose()?, token: token.transpose()? })
 }
 
@@ -64,11 +65,11 @@ pub fn fault(listen: &MetricsListen) -> Option<KeysError> {
 
 /// Reports the [`fault`] as a broken safety net, until it is dropped.
 pub async fn watch(listen: MetricsListen) {
-    let net = Net::new(Kind::MetricsListen, &listen.address.to_string());
+    let net = SubsystemHealthReporter::new(SubsystemKind::MetricsListen, &listen.address.to_string());
     loop {
         let files = listen.clone();
         let Ok(fault) = tokio::task::spawn_blocking(move || fault(&files)).await else { return };
-        let why = fault.map(|fault| causes(&fault));
+        let why = fault.map(|fault| format_error_chain(&fault));
         if let (true, Some(why)) = (net.report(why.clone()), why) {
             tracing::warn!("metrics-listen does not work: {why}");
         }

@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_base::private;
+use defib_base::private_files;
 use defib_engine::observation::EtcdStatus;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
@@ -75,7 +75,7 @@ pub async fn save(member: &Member, file: &Path) -> Result<Saved, SnapshotError> 
     partial.push(".partial");
     let partial = PathBuf::from(partial);
     let wrote = |error| SnapshotError::Write(partial.clone(), error);
-    let out = match private::create(&partial) {
+    let out = match private_files::create_new(&partial) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Err(SnapshotError::Exists(partial)),
         opened => opened.map_err(wrote)?,
     };

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use defib_base::yaml::{self, Entry, Node, Problems, Value, Walk};
+use defib_base::yaml::{self, YamlEntry, YamlErrors, YamlNode, YamlReader, YamlValue};
 
 use super::{Cluster, Config};
 
@@ -17,7 +17,7 @@ const SHOWN_CHARS: usize = 60;
 /// The differences, a line each: `clusters.prod.arm: not set → [restart-kubelet]`.
 #[must_use]
 pub fn changes(old: &Config, new: &Config) -> Vec<String> {
-    let tree = |config: &Config| yaml::parse(&Walk::new(&config.file, &config.text));
+    let tree = |config: &Config| yaml::parse(&YamlReader::new(&config.file, &config.text));
     let mut told = Vec::new();
     differ("", tree(old).as_ref(), tree(new).as_ref(), &mut told);
     let more = told.len().saturating_sub(TOLD_MAX);
@@ -30,7 +30,7 @@ pub fn changes(old: &Config, new: &Config) -> Vec<String> {
 ///
 /// # Errors
 /// The keys that need a restart of defib, each at its place.
-pub fn only_at_a_start(old: &Config, new: &Config) -> Result<(), Problems> {
+pub fn only_at_a_start(old: &Config, new: &Config) -> Result<(), YamlErrors> {
     let fixed = [
         ("journal", old.journal != new.journal),
         ("listen", old.listen != new.listen),
@@ -39,16 +39,16 @@ pub fn only_at_a_start(old: &Config, new: &Config) -> Result<(), Problems> {
         ("logs", old.logs != new.logs),
         ("names", old.names != new.names),
     ];
-    let walk = Walk::new(&new.file, &new.text);
+    let walk = YamlReader::new(&new.file, &new.text);
     let root = yaml::parse(&walk);
     for (key, _) in fixed.iter().filter(|(_, differs)| *differs) {
         let text = format!("`{key}` cannot change while defib runs; restart defib to change it");
-        match root.as_ref().and_then(|root| root.said(key)) {
-            Some(node) => walk.problem(node.place, text),
-            None => walk.whole(text),
+        match root.as_ref().and_then(|root| root.get(key)) {
+            Some(node) => walk.error(node.position, text),
+            None => walk.file_error(text),
         }
     }
-    walk.end(Some(()))
+    walk.finish(Some(()))
 }
 
 impl Cluster {
@@ -79,7 +79,7 @@ impl Cluster {
     }
 }
 
-fn differ(at: &str, old: Option<&Node>, new: Option<&Node>, told: &mut Vec<String>) {
+fn differ(at: &str, old: Option<&YamlNode>, new: Option<&YamlNode>, told: &mut Vec<String>) {
     let (old, new) = (old.filter(says), new.filter(says));
     if let (Some(was), Some(is)) = (old.and_then(named), new.and_then(named)) {
         let gone = was.iter().filter(|(name, _)| value(&is, name).is_none());
@@ -97,41 +97,44 @@ fn differ(at: &str, old: Option<&Node>, new: Option<&Node>, told: &mut Vec<Strin
 }
 
 /// Whether the value is more than nothing: a key without a value counts as not set.
-fn says(node: &&Node) -> bool {
-    !matches!(node.value, Value::Nothing)
+fn says(node: &&YamlNode) -> bool {
+    !matches!(node.value, YamlValue::Null)
 }
 
 /// The values of a map by key, or the maps in a list by name; none for anything else.
-fn named(node: &Node) -> Option<Vec<(&str, &Node)>> {
+fn named(node: &YamlNode) -> Option<Vec<(&str, &YamlNode)>> {
     match &node.value {
-        Value::Map(entries) => Some(entries.iter().map(|Entry { key, value, .. }| (key.as_str(), value)).collect()),
-        Value::List(items) if !items.is_empty() => {
-            items.iter().map(|item| Some((text(item.said("name")?)?, item))).collect()
+        YamlValue::Map(entries) => {
+            Some(entries.iter().map(|YamlEntry { key, value, .. }| (key.as_str(), value)).collect())
+        }
+        YamlValue::List(items) if !items.is_empty() => {
+            items.iter().map(|item| Some((text(item.get("name")?)?, item))).collect()
         }
         _ => None,
     }
 }
 
-fn value<'n>(all: &[(&str, &'n Node)], name: &str) -> Option<&'n Node> {
+fn value<'n>(all: &[(&str, &'n YamlNode)], name: &str) -> Option<&'n YamlNode> {
     all.iter().find(|(one, _)| *one == name).map(|(_, node)| *node)
 }
 
-fn text(node: &Node) -> Option<&str> {
+fn text(node: &YamlNode) -> Option<&str> {
     match &node.value {
-        Value::Text(text) => Some(text),
+        YamlValue::Scalar(text) => Some(text),
         _ => None,
     }
 }
 
 /// A value on one line, as YAML writes it.
-fn shown(node: &Node) -> String {
+fn shown(node: &YamlNode) -> String {
     match &node.value {
-        Value::Nothing => "not set".to_owned(),
-        Value::Text(text) => text.clone(),
-        Value::List(items) => format!("[{}]", items.iter().map(shown).collect::<Vec<_>>().join(", ")),
-        Value::Map(entries) => {
+        YamlValue::Null => "not set".to_owned(),
+        YamlValue::Scalar(text) => text.clone(),
+        YamlValue::List(items) => format!("[{}]", items.iter().map(shown).collect::<Vec<_>>().join(", ")),
+        YamlValue::Map(entries) => {
             // Sorted by key, so that maps with the same content look the same.
-            let all: BTreeMap<&str, &Node> = entries.iter().map(|entry| (entry.key.as_str(), &entry.value)).collect();
+            let all: BTreeMap<&str, &YamlNode> =
+                entries.iter().map(|entry| (entry.key.as_str(), &entry.value)).collect();
             let all = all.iter().map(|(key, value)| format!("{key}: {}", shown(value)));
             format!("{{ {} }}", all.collect::<Vec<_>>().join(", "))
         }

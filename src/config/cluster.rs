@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use defib_base::yaml::{self, Map, Place, Walk};
+use defib_base::yaml::{self, SourcePosition, YamlMap, YamlReader};
 use defib_engine::threshold::Thresholds;
 
 use super::fields::{path, single};
@@ -42,47 +42,47 @@ pub(super) struct Whole<'a> {
 pub(super) struct Read {
     pub(super) cluster: Cluster,
     /// None if the name could not be read. Then the name is empty, and is not compared with others.
-    pub(super) name_place: Option<Place>,
-    pub(super) vip_place: Option<Place>,
+    pub(super) name_place: Option<SourcePosition>,
+    pub(super) vip_place: Option<SourcePosition>,
     /// One for each node.
-    pub(super) address_places: Vec<Place>,
+    pub(super) address_places: Vec<SourcePosition>,
     /// The VMs that its nodes name, such as `101 of rack1`.
-    pub(super) vms: Vec<(String, Place)>,
+    pub(super) vms: Vec<(String, SourcePosition)>,
     /// One for each playbook in `arm`, then one for each in `arm-unproven`.
-    pub(super) arm_places: Vec<Place>,
+    pub(super) arm_places: Vec<SourcePosition>,
     pub(super) lifeline_places: Places,
 }
 
 /// Reads one entry. Parts that cannot be read are left out, and reported to `walk`.
-pub(super) fn read(walk: &Walk<'_>, node: &yaml::Node, whole: &Whole<'_>) -> Option<Read> {
+pub(super) fn read(walk: &YamlReader<'_>, node: &yaml::YamlNode, whole: &Whole<'_>) -> Option<Read> {
     let Whole { folder, thresholds: usual, hypervisors, logs } = *whole;
     let map = walk.map(node, "a cluster", &names(keys::CLUSTER))?;
     let name_node = walk.required(&map, "name");
     let name = name_node.and_then(|node| walk.name(node, "cluster name"));
     let vip_node = map.get("vip");
     let vip = vip::read(walk, &map, PORTS.apiserver);
-    let taken = vip.as_ref().and_then(Vip::socket).zip(vip_node.map(|node| node.place));
+    let taken = vip.as_ref().and_then(Vip::socket).zip(vip_node.map(|node| node.position));
     let beneath = map.get("hypervisor").and_then(|node| hypervisor(walk, node, hypervisors));
     let placed = walk.required(&map, "nodes").map_or_else(Vec::new, |node| nodes(walk, node, taken));
     let vms = vms(walk, &map, beneath.as_ref(), &placed);
     let (nodes, address_places) = placed.into_iter().map(|one| (one.node, one.address)).unzip();
     let listed = |key: &str| map.get(key).map_or_else(Vec::new, |node| arm(walk, node));
     let (armed, unproven) = (listed("arm"), listed("arm-unproven"));
-    walk.unique("playbook", armed.iter().chain(&unproven).map(|(name, place)| (name, *place)));
+    walk.check_unique("playbook", armed.iter().chain(&unproven).map(|(name, place)| (name, *place)));
     let maintenance = map.get("maintenance").map_or_else(Vec::new, |node| maintenance::read(walk, node));
     let thresholds = map.get("thresholds").map_or_else(|| usual.clone(), |node| thresholds::read(walk, node, usual));
     let asked = map.get("kubernetes").is_some();
     let lifeline = map.get("lifeline").map(|node| lifeline::read(walk, node, folder, asked));
     let (lifeline, lifeline_places) = lifeline.unwrap_or_default();
     let arm_places = armed.iter().chain(&unproven).map(|(_, place)| *place).collect();
-    let playbooks = |armed: Vec<(String, Place)>| armed.into_iter().map(|(name, _)| name).collect();
+    let playbooks = |armed: Vec<(String, SourcePosition)>| armed.into_iter().map(|(name, _)| name).collect();
     let snapshots =
         map.get("snapshots").and_then(|node| snapshots::read(walk, node, folder, map.get("etcd").is_some()));
     let ports = ports(walk, &map);
     let etcd = credential(walk, &map, "etcd", folder);
     Some(Read {
-        name_place: name_node.filter(|_| name.is_some()).map(|node| node.place),
-        vip_place: vip_node.map(|node| node.place),
+        name_place: name_node.filter(|_| name.is_some()).map(|node| node.position),
+        vip_place: vip_node.map(|node| node.position),
         address_places,
         vms,
         arm_places,
@@ -113,32 +113,32 @@ pub(super) fn read(walk: &Walk<'_>, node: &yaml::Node, whole: &Whole<'_>) -> Opt
 
 /// The hypervisor of the cluster's machines, with its name under `hypervisors`. The inner value is none if that entry
 /// has mistakes.
-fn hypervisor(walk: &Walk<'_>, node: &yaml::Node, known: &Named) -> Option<(String, Option<Hypervisor>)> {
+fn hypervisor(walk: &YamlReader<'_>, node: &yaml::YamlNode, known: &Named) -> Option<(String, Option<Hypervisor>)> {
     let name = walk.text(node, "hypervisor")?;
     if known.is_empty() {
-        walk.problem(
-            node.place,
-            format!("hypervisor {} does not exist; write it under \"hypervisors\"", yaml::quoted(name)),
+        walk.error(
+            node.position,
+            format!("hypervisor {} does not exist; write it under \"hypervisors\"", yaml::quote_value(name)),
         );
         return None;
     }
     let find = |name: &str| known.iter().find(|(one, _)| one == name).cloned();
-    walk.word(node.place, name, "hypervisor", find, known.iter().map(|(name, _)| name.as_str()))
+    walk.keyword(node.position, name, "hypervisor", find, known.iter().map(|(name, _)| name.as_str()))
 }
 
 /// The VMs that the nodes name.
 fn vms(
-    walk: &Walk<'_>,
-    map: &Map<'_>,
+    walk: &YamlReader<'_>,
+    map: &YamlMap<'_>,
     beneath: Option<&(String, Option<Hypervisor>)>,
     nodes: &[Placed],
-) -> Vec<(String, Place)> {
+) -> Vec<(String, SourcePosition)> {
     let mut vms = Vec::new();
     for (vm, place) in nodes.iter().filter_map(|one| one.node.vm.zip(one.vm)) {
         match beneath {
             Some((hypervisor, _)) => vms.push((format!("{vm} of {hypervisor}"), place)),
             None if map.get("hypervisor").is_some() => {}
-            None => walk.problem(place, "vm needs the key \"hypervisor\" in its cluster".to_owned()),
+            None => walk.error(place, "vm needs the key \"hypervisor\" in its cluster".to_owned()),
         }
     }
     vms
@@ -147,18 +147,18 @@ fn vms(
 /// A node, with the places of its address and its VM.
 struct Placed {
     node: Node,
-    address: Place,
-    vm: Option<Place>,
+    address: SourcePosition,
+    vm: Option<SourcePosition>,
 }
 
-fn nodes(walk: &Walk<'_>, node: &yaml::Node, vip: Option<(SocketAddr, Place)>) -> Vec<Placed> {
+fn nodes(walk: &YamlReader<'_>, node: &yaml::YamlNode, vip: Option<(SocketAddr, SourcePosition)>) -> Vec<Placed> {
     let items = walk.list(node, "nodes").unwrap_or_default();
     if items.is_empty() {
-        walk.problem(node.place, "nodes is empty; a cluster has at least one".to_owned());
+        walk.error(node.position, "nodes is empty; a cluster has at least one".to_owned());
     }
     if items.len() > NODES_MAX {
         let text = format!("{} nodes are more than {NODES_MAX}; only control-plane nodes are watched", items.len());
-        walk.problem(node.place, text);
+        walk.error(node.position, text);
         return Vec::new();
     }
     let mut called = Vec::new();
@@ -166,47 +166,47 @@ fn nodes(walk: &Walk<'_>, node: &yaml::Node, vip: Option<(SocketAddr, Place)>) -
     let mut nodes = Vec::new();
     for item in items {
         let Some(map) = walk.map(item, "a node", &names(keys::NODE)) else { continue };
-        let name = walk.required(&map, "name").and_then(|at| Some((walk.name(at, "node name")?, at.place)));
-        let address = walk.required(&map, "address").and_then(|at| Some((address(walk, at, vip)?, at.place)));
-        let vm = map.get("vm").and_then(|at| Some((vm(walk, at)?, at.place))).unzip();
+        let name = walk.required(&map, "name").and_then(|at| Some((walk.name(at, "node name")?, at.position)));
+        let address = walk.required(&map, "address").and_then(|at| Some((address(walk, at, vip)?, at.position)));
+        let vm = map.get("vm").and_then(|at| Some((vm(walk, at)?, at.position))).unzip();
         called.extend(name.clone());
         addresses.extend(address);
         if let (Some((name, _)), Some((address, place))) = (name, address) {
             nodes.push(Placed { node: Node { name, address, vm: vm.0 }, address: place, vm: vm.1 });
         }
     }
-    walk.unique("node name", called);
-    walk.unique("node address", addresses);
+    walk.check_unique("node name", called);
+    walk.check_unique("node address", addresses);
     nodes
 }
 
-fn address(walk: &Walk<'_>, node: &yaml::Node, vip: Option<(SocketAddr, Place)>) -> Option<IpAddr> {
+fn address(walk: &YamlReader<'_>, node: &yaml::YamlNode, vip: Option<(SocketAddr, SourcePosition)>) -> Option<IpAddr> {
     let address: IpAddr = walk.parse(node, "node address", "an address such as 192.0.2.1, without a port")?;
     let address = address.to_canonical();
-    if let Some((_, Place { line, .. })) = vip.filter(|(vip, _)| vip.ip() == address) {
+    if let Some((_, SourcePosition { line, .. })) = vip.filter(|(vip, _)| vip.ip() == address) {
         let text = format!("node address {address} is the vip's own, on line {line}; a node needs its own address");
-        walk.problem(node.place, text);
+        walk.error(node.position, text);
         return None;
     }
-    single(walk, node.place, "node address", address).then_some(address)
+    single(walk, node.position, "node address", address).then_some(address)
 }
 
-fn vm(walk: &Walk<'_>, node: &yaml::Node) -> Option<u64> {
+fn vm(walk: &YamlReader<'_>, node: &yaml::YamlNode) -> Option<u64> {
     let form = "a VM's id, such as 101";
     let id: usize = walk.parse(node, "vm", form)?;
     if !(VM_LEAST..=VM_MOST).contains(&id) {
-        walk.problem(node.place, format!("vm {id} is not {form}: Proxmox begins with {VM_LEAST}"));
+        walk.error(node.position, format!("vm {id} is not {form}: Proxmox begins with {VM_LEAST}"));
         return None;
     }
     u64::try_from(id).ok()
 }
 
-fn arm(walk: &Walk<'_>, node: &yaml::Node) -> Vec<(String, Place)> {
+fn arm(walk: &YamlReader<'_>, node: &yaml::YamlNode) -> Vec<(String, SourcePosition)> {
     let items = walk.list_up_to(node, "arm", ARM_MAX).unwrap_or_default();
-    items.iter().filter_map(|item| Some((walk.name(item, "playbook name")?, item.place))).collect()
+    items.iter().filter_map(|item| Some((walk.name(item, "playbook name")?, item.position))).collect()
 }
 
-fn ports(walk: &Walk<'_>, map: &Map<'_>) -> Ports {
+fn ports(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Ports {
     let Some(map) = map.get("ports").and_then(|node| walk.map(node, "ports", &names(keys::PORTS))) else {
         return PORTS;
     };
@@ -222,7 +222,7 @@ fn ports(walk: &Walk<'_>, map: &Map<'_>) -> Ports {
 }
 
 /// `{ ca, certificate, key }` or `{ kubeconfig, context }`.
-fn kubernetes(walk: &Walk<'_>, map: &Map<'_>, folder: &Path) -> Option<Kubernetes> {
+fn kubernetes(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path) -> Option<Kubernetes> {
     let node = map.get("kubernetes")?;
     let all = walk.map(node, "a credential", &names(keys::KUBERNETES))?;
     if all.get("kubeconfig").is_none() && all.get("context").is_none() {
@@ -232,7 +232,7 @@ fn kubernetes(walk: &Walk<'_>, map: &Map<'_>, folder: &Path) -> Option<Kubernete
         if let Some(node) = all.get(key) {
             let text =
                 format!("{key} does not stand beside a kubeconfig: kubernetes has that, or ca, certificate and key");
-            walk.problem(node.place, text);
+            walk.error(node.position, text);
         }
     }
     let kubeconfig = path(walk, &all, "kubeconfig", folder);
@@ -240,18 +240,18 @@ fn kubernetes(walk: &Walk<'_>, map: &Map<'_>, folder: &Path) -> Option<Kubernete
     Some(Kubernetes::Kubeconfig(KubeconfigUser { kubeconfig: kubeconfig?, context }))
 }
 
-fn credential(walk: &Walk<'_>, map: &Map<'_>, key: &str, folder: &Path) -> Option<Credential> {
+fn credential(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, folder: &Path) -> Option<Credential> {
     pem(walk, &walk.map(map.get(key)?, "a credential", &names(keys::PEM))?, folder)
 }
 
-fn pem(walk: &Walk<'_>, map: &Map<'_>, folder: &Path) -> Option<Credential> {
+fn pem(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path) -> Option<Credential> {
     let (ca, certificate, key) =
         (path(walk, map, "ca", folder), path(walk, map, "certificate", folder), path(walk, map, "key", folder));
     Some(Credential { ca: ca?, certificate: certificate?, key: key? })
 }
 
 /// `https://:2379`, `http://:2381` or `off`. The default with a credential is TLS on etcd's own port.
-fn etcd_metrics(walk: &Walk<'_>, map: &Map<'_>, credential: bool, usual: u16) -> Option<EtcdMetrics> {
+fn etcd_metrics(walk: &YamlReader<'_>, map: &YamlMap<'_>, credential: bool, usual: u16) -> Option<EtcdMetrics> {
     let Some(node) = map.get("etcd-metrics") else {
         return credential.then_some(EtcdMetrics { tls: true, port: usual });
     };
@@ -263,18 +263,18 @@ fn etcd_metrics(walk: &Walk<'_>, map: &Map<'_>, credential: bool, usual: u16) ->
         |scheme: &str| text.strip_prefix(scheme)?.trim_end_matches('/').parse().ok().map(std::num::NonZeroU16::get);
     let (tls, clear) = (port("https://:"), port("http://:"));
     if tls.is_some() && map.get("etcd").is_none() {
-        walk.problem(node.place, format!("etcd-metrics {text} needs the key etcd: a certificate that etcd takes"));
+        walk.error(node.position, format!("etcd-metrics {text} needs the key etcd: a certificate that etcd takes"));
         return None;
     }
     let found = tls.map(|port| EtcdMetrics { tls: true, port }).or(clear.map(|port| EtcdMetrics { tls: false, port }));
     if found.is_none() {
         let form = "https://:2379, http://:2381 or off; the address is each node's own";
-        walk.problem(node.place, format!("etcd-metrics {text:?} is none of the forms {form}"));
+        walk.error(node.position, format!("etcd-metrics {text:?} is none of the forms {form}"));
     }
     found
 }
 
-fn talos(walk: &Walk<'_>, map: &Map<'_>, folder: &Path) -> Option<Talos> {
+fn talos(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path) -> Option<Talos> {
     let map = walk.map(map.get("talos")?, "talos", &names(keys::TALOS))?;
     let talosconfig = path(walk, &map, "talosconfig", folder);
     let context = map.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
@@ -282,7 +282,7 @@ fn talos(walk: &Walk<'_>, map: &Map<'_>, folder: &Path) -> Option<Talos> {
 }
 
 /// `own`: the cluster's name in this file.
-fn cluster_api(walk: &Walk<'_>, map: &Map<'_>, folder: &Path, own: Option<&str>) -> Option<ClusterApi> {
+fn cluster_api(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path, own: Option<&str>) -> Option<ClusterApi> {
     let map = walk.map(map.get("cluster-api")?, "cluster-api", &names(keys::CLUSTER_API))?;
     let kubeconfig = path(walk, &map, "kubeconfig", folder);
     let context = map.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
@@ -293,11 +293,11 @@ fn cluster_api(walk: &Walk<'_>, map: &Map<'_>, folder: &Path, own: Option<&str>)
 }
 
 /// A text that screens and messages show on one line.
-fn line(walk: &Walk<'_>, map: &Map<'_>, key: &str) -> Option<String> {
+fn line(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<String> {
     let node = map.get(key)?;
     let text = walk.text(node, key)?.trim();
     if text.chars().any(char::is_control) || text.chars().count() > LINE_MAX {
-        walk.problem(node.place, format!("{key} must be one line of at most {LINE_MAX} characters"));
+        walk.error(node.position, format!("{key} must be one line of at most {LINE_MAX} characters"));
         return None;
     }
     Some(text.to_owned())

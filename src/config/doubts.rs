@@ -18,7 +18,7 @@ impl Config {
             }));
         }
         told.extend(shared(&self.clusters));
-        told.extend(defib_base::yaml::values_in_comments(&self.file, &self.text));
+        told.extend(defib_base::yaml::commented_value_warnings(&self.file, &self.text));
         told
     }
 }

@@ -13,7 +13,7 @@ fn the_example_has_every_key_and_explains_it() {
     let file = Path::new("defib.example.yaml");
     let draft = Draft::new(file, EXAMPLE);
     assert!(draft.config.is_some());
-    let maps = draft.walk.maps.take();
+    let maps = draft.walk.seen_keys.take();
     assert!(maps.len() > 10, "only these were read: {:?}", maps.keys());
     for (what, [known, written]) in maps.iter().filter(|(what, _)| !LISTED_ELSEWHERE.contains(what)) {
         assert_eq!(written, known, "{what}");

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{Map, Node, Place, Walk};
+use defib_base::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader};
 
 /// A path from the file, relative to the file's folder.
-pub(super) fn path(walk: &Walk<'_>, map: &Map<'_>, key: &str, folder: &Path) -> Option<PathBuf> {
+pub(super) fn path(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, folder: &Path) -> Option<PathBuf> {
     walk.required(map, key).and_then(|node| walk.text(node, key)).map(|text| folder.join(text))
 }
 
@@ -18,7 +18,7 @@ pub(super) fn home(folder: &Path) -> &Path {
 }
 
 /// An address with a port; `port` is the default.
-pub(super) fn socket(walk: &Walk<'_>, node: &Node, what: &str, port: Option<u16>) -> Option<SocketAddr> {
+pub(super) fn socket(walk: &YamlReader<'_>, node: &YamlNode, what: &str, port: Option<u16>) -> Option<SocketAddr> {
     let text = walk.text(node, what)?;
     let bare = || port.and_then(|port| Some(SocketAddr::new(text.parse().ok()?, port)));
     let form = match port {
@@ -27,10 +27,10 @@ pub(super) fn socket(walk: &Walk<'_>, node: &Node, what: &str, port: Option<u16>
     };
     let address = canonical(bare().map_or_else(|| walk.parse(node, what, form), Some)?);
     if address.port() == 0 {
-        walk.problem(node.place, format!("{what} {address} has port 0"));
+        walk.error(node.position, format!("{what} {address} has port 0"));
         return None;
     }
-    single(walk, node.place, what, address.ip()).then_some(address)
+    single(walk, node.position, what, address.ip()).then_some(address)
 }
 
 /// The standard form of an address: `::ffff:192.0.2.1` becomes 192.0.2.1. Every address of the file has this form, so
@@ -50,14 +50,14 @@ pub(super) fn clash(one: SocketAddr, other: SocketAddr) -> bool {
 
 /// Whether this is the address of one machine: not multicast and not unspecified. `::192.0.2.1` is an obsolete form
 /// that no machine uses.
-pub(super) fn single(walk: &Walk<'_>, place: Place, what: &str, address: IpAddr) -> bool {
+pub(super) fn single(walk: &YamlReader<'_>, place: SourcePosition, what: &str, address: IpAddr) -> bool {
     let nobody = match address {
         IpAddr::V4(address) => address.is_broadcast(),
         IpAddr::V6(address) => address.to_ipv4().is_some() && !address.is_loopback(),
     };
     let single = !(address.is_unspecified() || address.is_multicast() || nobody);
     if !single {
-        walk.problem(place, format!("{what} {address} is not the address of one machine"));
+        walk.error(place, format!("{what} {address} is not the address of one machine"));
     }
     single
 }

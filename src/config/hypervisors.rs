@@ -22,7 +22,7 @@ use std::fmt;
 use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{Entry, Map, Node, Place, Value, Walk, quoted};
+use defib_base::yaml::{SourcePosition, YamlEntry, YamlMap, YamlNode, YamlReader, YamlValue, quote_value};
 use rustls::pki_types::ServerName;
 
 use super::keys::{self, names};
@@ -99,22 +99,22 @@ impl fmt::Display for Endpoint {
 pub(super) type Named = Vec<(String, Option<Hypervisor>)>;
 
 /// Reads the map. Mistakes are reported to `walk`.
-pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path) -> Named {
+pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path) -> Named {
     let entries = walk.entries(node, "hypervisors").unwrap_or_default();
-    if !walk.at_most(node, "hypervisors", entries.len(), HYPERVISORS_MAX) {
+    if !walk.check_max_len(node, "hypervisors", entries.len(), HYPERVISORS_MAX) {
         return Vec::new();
     }
     entries.iter().map(|entry| (entry.key.clone(), hypervisor(walk, entry, folder))).collect()
 }
 
-fn hypervisor(walk: &Walk<'_>, entry: &Entry, folder: &Path) -> Option<Hypervisor> {
-    if let Some(Place { line, .. }) = secret(&entry.value) {
+fn hypervisor(walk: &YamlReader<'_>, entry: &YamlEntry, folder: &Path) -> Option<Hypervisor> {
+    if let Some(SourcePosition { line, .. }) = secret(&entry.value) {
         let text = "a token's secret stands in this file: write it into a file of its own, and name that file with \
                     token-secret-file";
-        walk.whole(format!("line {line}: {text}"));
+        walk.file_error(format!("line {line}: {text}"));
         return None;
     }
-    let key = Node { place: entry.place, value: Value::Text(entry.key.clone()) };
+    let key = YamlNode { position: entry.position, value: YamlValue::Scalar(entry.key.clone()) };
     let name = walk.name(&key, "hypervisor name");
     let map = walk.map(&entry.value, "a hypervisor", &names(keys::HYPERVISOR))?;
     let proxmox = walk.required(&map, "proxmox").and_then(|node| proxmox(walk, node, folder));
@@ -122,15 +122,15 @@ fn hypervisor(walk: &Walk<'_>, entry: &Entry, folder: &Path) -> Option<Hyperviso
 }
 
 /// The place of a secret, or of a text that looks like one: Proxmox uses UUIDs as secrets. A path may contain a UUID.
-fn secret(node: &Node) -> Option<Place> {
+fn secret(node: &YamlNode) -> Option<SourcePosition> {
     match &node.value {
-        Value::Nothing => None,
-        Value::Text(text) => {
+        YamlValue::Null => None,
+        YamlValue::Scalar(text) => {
             let mut pieces = text.split(|letter: char| !letter.is_ascii_hexdigit() && letter != '-');
-            (!text.contains('/') && pieces.any(is_uuid)).then_some(node.place)
+            (!text.contains('/') && pieces.any(is_uuid)).then_some(node.position)
         }
-        Value::List(items) => items.iter().find_map(secret),
-        Value::Map(entries) => entries.iter().find_map(|entry| secret(&entry.value)),
+        YamlValue::List(items) => items.iter().find_map(secret),
+        YamlValue::Map(entries) => entries.iter().find_map(|entry| secret(&entry.value)),
     }
 }
 
@@ -139,7 +139,7 @@ pub fn is_uuid(text: &str) -> bool {
     text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
 }
 
-fn proxmox(walk: &Walk<'_>, node: &Node, folder: &Path) -> Option<Proxmox> {
+fn proxmox(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path) -> Option<Proxmox> {
     let map = walk.map(node, "proxmox", &names(keys::PROXMOX))?;
     let endpoints = walk.required(&map, "endpoints").and_then(|node| endpoints(walk, node));
     let watch = token(walk, &map, folder);
@@ -151,18 +151,18 @@ fn proxmox(walk: &Walk<'_>, node: &Node, folder: &Path) -> Option<Proxmox> {
     Some(Proxmox { endpoints: endpoints?, watch: watch?, act, trust: trust? })
 }
 
-fn endpoints(walk: &Walk<'_>, node: &Node) -> Option<Vec<Endpoint>> {
+fn endpoints(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Endpoint>> {
     let items = walk.list(node, "endpoints")?;
     if !(1..=ENDPOINTS_MAX).contains(&items.len()) {
-        walk.problem(node.place, format!("{} endpoints are not 1 to {ENDPOINTS_MAX}", items.len()));
+        walk.error(node.position, format!("{} endpoints are not 1 to {ENDPOINTS_MAX}", items.len()));
         return None;
     }
-    let found: Vec<_> = items.iter().filter_map(|item| Some((endpoint(walk, item)?, item.place))).collect();
-    walk.unique("endpoint", found.iter().map(|(endpoint, place)| (endpoint.to_string(), *place)));
+    let found: Vec<_> = items.iter().filter_map(|item| Some((endpoint(walk, item)?, item.position))).collect();
+    walk.check_unique("endpoint", found.iter().map(|(endpoint, place)| (endpoint.to_string(), *place)));
     (found.len() == items.len()).then(|| found.into_iter().map(|(endpoint, _)| endpoint).collect())
 }
 
-fn endpoint(walk: &Walk<'_>, node: &Node) -> Option<Endpoint> {
+fn endpoint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Endpoint> {
     let text = walk.text(node, "endpoint")?;
     let endpoint = address(text);
     if endpoint.is_none() {
@@ -171,7 +171,7 @@ fn endpoint(walk: &Walk<'_>, node: &Node) -> Option<Endpoint> {
         } else {
             "is not an address such as https://pve1.example:8006"
         };
-        walk.problem(node.place, format!("endpoint {} {why}", quoted(text)));
+        walk.error(node.position, format!("endpoint {} {why}", quote_value(text)));
     }
     endpoint
 }
@@ -190,13 +190,13 @@ fn address(text: &str) -> Option<Endpoint> {
     Some(Endpoint { host: host.to_ascii_lowercase(), port })
 }
 
-fn token(walk: &Walk<'_>, map: &Map<'_>, folder: &Path) -> Option<Token> {
+fn token(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path) -> Option<Token> {
     let id = walk.required(map, "token-id").and_then(|node| token_id(walk, node));
     walk.required(map, "token-secret-file");
     Some(Token { id: id?, secret_file: file(walk, map, "token-secret-file", folder)? })
 }
 
-fn token_id(walk: &Walk<'_>, node: &Node) -> Option<String> {
+fn token_id(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
     let text = walk.text(node, "token-id")?;
     let (user, name) = text.split_once('!').unwrap_or((text, ""));
     let plain = |letter: char| letter.is_ascii_graphic() && !"'\"\\/:=!".contains(letter);
@@ -207,34 +207,34 @@ fn token_id(walk: &Walk<'_>, node: &Node) -> Option<String> {
         Some((user, realm)) if whole(user) && whole(realm) && whole(name) => return Some(text.to_owned()),
         Some(_) => "has a character that Proxmox does not allow",
     };
-    walk.problem(
-        node.place,
-        format!("token-id {} {wrong}: write USER@REALM!NAME, such as defib@pve!watch", quoted(text)),
+    walk.error(
+        node.position,
+        format!("token-id {} {wrong}: write USER@REALM!NAME, such as defib@pve!watch", quote_value(text)),
     );
     None
 }
 
 /// Reads the one of the two keys that is present. `node` is the map itself.
-fn trust(walk: &Walk<'_>, node: &Node, map: &Map<'_>, folder: &Path) -> Option<Trust> {
+fn trust(walk: &YamlReader<'_>, node: &YamlNode, map: &YamlMap<'_>, folder: &Path) -> Option<Trust> {
     match (map.get("ca-file"), map.get("fingerprints")) {
         (Some(_), None) => file(walk, map, "ca-file", folder).map(Trust::Ca),
         (None, Some(listed)) => fingerprints(walk, listed).map(Trust::Fingerprints),
         (None, None) => {
             let text = "proxmox has neither ca-file nor fingerprints: defib must know which certificates to accept";
-            walk.problem(node.place, text.to_owned());
+            walk.error(node.position, text.to_owned());
             None
         }
         (Some(_), Some(listed)) => {
-            walk.problem(listed.place, "fingerprints does not stand beside ca-file: leave one of them out".to_owned());
+            walk.error(listed.position, "fingerprints does not stand beside ca-file: leave one of them out".to_owned());
             None
         }
     }
 }
 
-fn fingerprints(walk: &Walk<'_>, node: &Node) -> Option<Vec<[u8; SHA256_BYTES]>> {
+fn fingerprints(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<[u8; SHA256_BYTES]>> {
     let items = walk.list(node, "fingerprints")?;
     if !(1..=FINGERPRINTS_MAX).contains(&items.len()) {
-        walk.problem(node.place, format!("{} fingerprints are not 1 to {FINGERPRINTS_MAX}", items.len()));
+        walk.error(node.position, format!("{} fingerprints are not 1 to {FINGERPRINTS_MAX}", items.len()));
         return None;
     }
     let found: Vec<_> = items.iter().filter_map(|item| fingerprint(walk, item)).collect();
@@ -242,7 +242,7 @@ fn fingerprints(walk: &Walk<'_>, node: &Node) -> Option<Vec<[u8; SHA256_BYTES]>>
 }
 
 /// `AB:CD:…`, 32 bytes in all.
-fn fingerprint(walk: &Walk<'_>, node: &Node) -> Option<[u8; SHA256_BYTES]> {
+fn fingerprint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<[u8; SHA256_BYTES]> {
     let text = walk.text(node, "fingerprint")?;
     let byte = |pair: &str| u8::from_str_radix(pair, 16).ok().filter(|_| pair.len() == 2 && !pair.starts_with('+'));
     let bytes: Option<Vec<u8>> = text.split(':').map(byte).collect();
@@ -255,7 +255,7 @@ fn fingerprint(walk: &Walk<'_>, node: &Node) -> Option<[u8; SHA256_BYTES]> {
             "is not a SHA-256 such as AB:CD:…, with 32 pairs"
         };
         let command = "openssl x509 -noout -fingerprint -sha256 -in /etc/pve/local/pve-ssl.pem";
-        walk.problem(node.place, format!("fingerprint {} {why}: on the host, run {command}", quoted(text)));
+        walk.error(node.position, format!("fingerprint {} {why}: on the host, run {command}", quote_value(text)));
     }
     found
 }

@@ -19,7 +19,7 @@ pub(super) struct Key {
 pub(super) enum Shape {
     /// Any text.
     Text,
-    /// A name: see `Walk::name`.
+    /// A name: see `YamlReader::name`.
     Name,
     /// Text of this form.
     Form(&'static str),

@@ -14,7 +14,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{Map, Node, Place, Walk};
+use defib_base::yaml::{SourcePosition, YamlMap, YamlNode, YamlReader};
 
 use super::fields::{canonical, home, path};
 use super::keys::{self, names};
@@ -53,25 +53,25 @@ pub struct Kubeconfig {
 /// The places of the keys, for checks against the rest of the file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Places {
-    pub(super) listen: Option<Place>,
-    pub(super) kubeconfig: Option<Place>,
+    pub(super) listen: Option<SourcePosition>,
+    pub(super) kubeconfig: Option<SourcePosition>,
 }
 
 /// Reads the key. `asked`: the cluster has a credential for its API servers.
-pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path, asked: bool) -> (Option<Lifeline>, Places) {
+pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path, asked: bool) -> (Option<Lifeline>, Places) {
     let Some(map) = walk.map(node, "a lifeline", &names(keys::LIFELINE)) else {
         return (None, Places::default());
     };
     if !asked {
         let text =
             "a lifeline needs the key \"kubernetes\" beside it: without it nobody asks which API server is ready";
-        walk.problem(node.place, text.to_owned());
+        walk.error(node.position, text.to_owned());
     }
     let (listen, kubeconfig) = (map.get("listen"), map.get("kubeconfig"));
     if listen.is_none() && kubeconfig.is_none() {
-        walk.problem(node.place, "a lifeline has the key \"listen\", \"kubeconfig\", or both".to_owned());
+        walk.error(node.position, "a lifeline has the key \"listen\", \"kubeconfig\", or both".to_owned());
     }
-    let places = Places { listen: listen.map(|at| at.place), kubeconfig: kubeconfig.map(|at| at.place) };
+    let places = Places { listen: listen.map(|at| at.position), kubeconfig: kubeconfig.map(|at| at.position) };
     let lifeline = Lifeline {
         listen: listen.and_then(|node| address(walk, node)),
         connections: connections(walk, &map),
@@ -80,36 +80,36 @@ pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path, asked: bool) -> 
     (Some(lifeline), places)
 }
 
-fn address(walk: &Walk<'_>, node: &Node) -> Option<SocketAddr> {
+fn address(walk: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
     let address = canonical(walk.parse(node, "listen", LISTEN_FORM)?);
     if address.port() == 0 {
-        walk.problem(node.place, format!("listen {address} has port 0"));
+        walk.error(node.position, format!("listen {address} has port 0"));
         return None;
     }
     if address.ip().is_unspecified() || address.ip().is_multicast() {
         let text =
             format!("listen {address} is not one address of this machine; write out the one that may be reached");
-        walk.problem(node.place, text);
+        walk.error(node.position, text);
         return None;
     }
     Some(address)
 }
 
-fn connections(walk: &Walk<'_>, map: &Map<'_>) -> usize {
+fn connections(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> usize {
     map.get("connections").and_then(|node| walk.count(node, "connections", CONNECTIONS_MAX)).unwrap_or(CONNECTIONS)
 }
 
-fn kubeconfig(walk: &Walk<'_>, node: &Node, folder: &Path) -> Option<Kubeconfig> {
+fn kubeconfig(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path) -> Option<Kubeconfig> {
     let map = walk.map(node, "a kubeconfig", &names(keys::KUBECONFIG))?;
     let text = |key: &str| map.get(key).and_then(|node| walk.text(node, key)).map(str::to_owned);
     let file = path(walk, &map, "file", home(folder))?;
     let from = text("from").map(|from| folder.join(from));
     if from.as_ref() == Some(&file) {
         let text = "a kubeconfig is not written over the one that it is made from; name another file";
-        walk.problem(node.place, text.to_owned());
+        walk.error(node.position, text.to_owned());
     }
     if let (None, Some(context)) = (&from, map.get("context")) {
-        walk.problem(context.place, "a context is one of the file that the key \"from\" names".to_owned());
+        walk.error(context.position, "a context is one of the file that the key \"from\" names".to_owned());
     }
     Some(Kubeconfig { file, from, context: text("context"), server_name: text("tls-server-name") })
 }

@@ -8,7 +8,7 @@
 
 use std::net::SocketAddr;
 
-use defib_base::yaml::{Node, Walk};
+use defib_base::yaml::{YamlNode, YamlReader};
 
 use super::fields::{canonical, clash};
 use super::keys::{self, names};
@@ -27,14 +27,14 @@ pub struct Logs {
 }
 
 /// Reads the key. `taken`: where defib's other listeners are.
-pub(super) fn read(walk: &Walk<'_>, node: &Node, taken: &[SocketAddr]) -> Option<Logs> {
+pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, taken: &[SocketAddr]) -> Option<Logs> {
     let map = walk.map(node, "logs", &names(keys::LOGS))?;
     let listen = walk.required(&map, "listen").and_then(|node| address(walk, node, taken));
     let mebibytes = map.get("mebibytes").map_or(Some(MEBIBYTES), |node| walk.count(node, "mebibytes", MEBIBYTES_MAX));
     Some(Logs { listen: listen?, bytes_max: (mebibytes? as u64) << 20 })
 }
 
-fn address(walk: &Walk<'_>, node: &Node, taken: &[SocketAddr]) -> Option<SocketAddr> {
+fn address(walk: &YamlReader<'_>, node: &YamlNode, taken: &[SocketAddr]) -> Option<SocketAddr> {
     let address = canonical(walk.parse(node, "listen", "an address with a port, such as 192.0.2.10:6050")?);
     let wrong = if address.port() == 0 {
         "has port 0: write a port from 1 to 65535"
@@ -45,6 +45,6 @@ fn address(walk: &Walk<'_>, node: &Node, taken: &[SocketAddr]) -> Option<SocketA
     } else {
         return Some(address);
     };
-    walk.problem(node.place, format!("listen {address} {wrong}"));
+    walk.error(node.position, format!("listen {address} {wrong}"));
     None
 }

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use defib_base::yaml::{Map, Node, Walk, quoted};
+use defib_base::yaml::{YamlMap, YamlNode, YamlReader, quote_value};
 use defib_engine::action::ActionClass;
 use defib_engine::maintenance::Maintenance;
 
@@ -24,18 +24,18 @@ const DAY_MINUTES: u16 = 24 * 60;
 const OFFSET_MINUTES_MAX: i32 = 14 * 60;
 
 /// Reads the list. Windows that cannot be read are left out, and reported to `walk`.
-pub(super) fn read(walk: &Walk<'_>, node: &Node) -> Vec<Maintenance> {
+pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<Maintenance> {
     let items = walk.list_up_to(node, "maintenance", WINDOWS_MAX).unwrap_or_default();
     items.iter().filter_map(|item| window(walk, item)).collect()
 }
 
-fn window(walk: &Walk<'_>, node: &Node) -> Option<Maintenance> {
+fn window(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Maintenance> {
     let map = walk.map(node, "a maintenance window", &names(keys::WINDOW))?;
     let days = walk.required(&map, "days").and_then(|node| days(walk, node));
     let hours = span(walk, &map);
     let holds = walk.required(&map, "hold").and_then(|node| {
         let find = |text: &str| HOLDS.iter().find(|(word, _)| *word == text).map(|(_, class)| *class);
-        walk.word(node.place, walk.text(node, "hold")?, "hold", find, HOLDS.iter().map(|(word, _)| *word))
+        walk.keyword(node.position, walk.text(node, "hold")?, "hold", find, HOLDS.iter().map(|(word, _)| *word))
     });
     let (days, hours) = (days?, hours?);
     let named: Vec<&str> = DAYS.into_iter().zip(days).filter(|(_, on)| *on).map(|(day, _)| day).collect();
@@ -43,18 +43,18 @@ fn window(walk: &Walk<'_>, node: &Node) -> Option<Maintenance> {
 }
 
 /// The same hours every day.
-pub(super) fn hours(walk: &Walk<'_>, node: &Node) -> Option<Maintenance> {
+pub(super) fn hours(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Maintenance> {
     span(walk, &walk.map(node, "quiet", &names(keys::QUIET))?)
 }
 
 /// `from`, `to` and `offset`, on every day.
-fn span(walk: &Walk<'_>, map: &Map<'_>) -> Option<Maintenance> {
+fn span(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Maintenance> {
     let from = walk.required(map, "from").and_then(|node| minute(walk, node, "from", DAY_MINUTES - 1));
-    let to = walk.required(map, "to").and_then(|node| Some((minute(walk, node, "to", DAY_MINUTES)?, node.place)));
+    let to = walk.required(map, "to").and_then(|node| Some((minute(walk, node, "to", DAY_MINUTES)?, node.position)));
     let offset = map.get("offset").map_or_else(|| Some(fixed(0)), |node| offset(walk, node));
     let (from, (to, place), (zone, name)) = (from?, to?, offset?);
     if from == to {
-        walk.problem(place, "from and to are the same; a whole day is 00:00 to 24:00".to_owned());
+        walk.error(place, "from and to are the same; a whole day is 00:00 to 24:00".to_owned());
         return None;
     }
     let minutes = if to > from { to - from } else { DAY_MINUTES - from + to };
@@ -71,10 +71,10 @@ fn span(walk: &Walk<'_>, map: &Map<'_>) -> Option<Maintenance> {
 }
 
 /// The days on which the window begins, from Monday.
-fn days(walk: &Walk<'_>, node: &Node) -> Option<[bool; 7]> {
+fn days(walk: &YamlReader<'_>, node: &YamlNode) -> Option<[bool; 7]> {
     let items = walk.list(node, "days")?;
     if items.is_empty() {
-        walk.problem(node.place, format!("days is empty; it lists some of {}", DAYS.join(", ")));
+        walk.error(node.position, format!("days is empty; it lists some of {}", DAYS.join(", ")));
         return None;
     }
     let mut days = [false; 7];
@@ -82,22 +82,22 @@ fn days(walk: &Walk<'_>, node: &Node) -> Option<[bool; 7]> {
     for item in items {
         let Some(text) = walk.text(item, "a day") else { continue };
         let find = |text: &str| DAYS.iter().position(|day| *day == text);
-        let Some(index) = walk.word(item.place, text, "day", find, DAYS.into_iter()) else { continue };
+        let Some(index) = walk.keyword(item.position, text, "day", find, DAYS.into_iter()) else { continue };
         if let Some(day) = days.get_mut(index) {
             *day = true;
         }
-        read.push((text, item.place));
+        read.push((text, item.position));
     }
-    walk.unique("day", read);
+    walk.check_unique("day", read);
     Some(days)
 }
 
 /// `02:30` as minutes after midnight.
-fn minute(walk: &Walk<'_>, node: &Node, what: &str, last: u16) -> Option<u16> {
+fn minute(walk: &YamlReader<'_>, node: &YamlNode, what: &str, last: u16) -> Option<u16> {
     let text = walk.text(node, what)?;
     let minute = clock(text).filter(|minute| *minute <= last);
     if minute.is_none() {
-        walk.problem(node.place, format!("{what} {} is not a time of the day such as 02:30", quoted(text)));
+        walk.error(node.position, format!("{what} {} is not a time of the day such as 02:30", quote_value(text)));
     }
     minute
 }
@@ -112,7 +112,7 @@ fn fixed(minutes: i32) -> (Zone, String) {
 }
 
 /// `+01:00`, `-05:30`, `UTC` or `Europe/Berlin`, and its name.
-fn offset(walk: &Walk<'_>, node: &Node) -> Option<(Zone, String)> {
+fn offset(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Zone, String)> {
     let text = walk.text(node, "offset")?;
     let signed = |sign: i32, rest: &str| Some(sign * i32::from(clock(rest)?));
     let minutes = match text.split_at_checked(1) {
@@ -124,7 +124,8 @@ fn offset(walk: &Walk<'_>, node: &Node) -> Option<(Zone, String)> {
     if let Some(minutes) = minutes.filter(|minutes| minutes.abs() <= OFFSET_MINUTES_MAX) {
         return Some(fixed(minutes));
     }
-    let zone = zone::named(text).map_err(|why| walk.problem(node.place, format!("offset {} {why}", quoted(text))));
+    let zone =
+        zone::named(text).map_err(|why| walk.error(node.position, format!("offset {} {why}", quote_value(text))));
     Some((zone.ok()?, text.to_owned()))
 }
 

@@ -12,7 +12,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{Node, Value, Walk};
+use defib_base::yaml::{YamlNode, YamlReader, YamlValue};
 
 use super::fields::{canonical, clash};
 use super::keys::{self, names};
@@ -33,14 +33,19 @@ pub struct MetricsListen {
 pub(super) const SIZES: [(&str, bool); 2] = [("compact", false), ("full", true)];
 
 /// Reads the key `metrics`.
-pub(super) fn is_full(walk: &Walk<'_>, node: &Node) -> Option<bool> {
+pub(super) fn is_full(walk: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
     let find = |text: &str| SIZES.iter().find(|(word, _)| *word == text).map(|(_, full)| *full);
-    walk.word(node.place, walk.text(node, "metrics")?, "metrics", find, SIZES.iter().map(|(word, _)| *word))
+    walk.keyword(node.position, walk.text(node, "metrics")?, "metrics", find, SIZES.iter().map(|(word, _)| *word))
 }
 
 /// Reads the key `metrics-listen`. `listen` is the address of the dashboard.
-pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path, listen: Option<SocketAddr>) -> Option<MetricsListen> {
-    if let Value::Text(_) = node.value {
+pub(super) fn read(
+    walk: &YamlReader<'_>,
+    node: &YamlNode,
+    folder: &Path,
+    listen: Option<SocketAddr>,
+) -> Option<MetricsListen> {
+    if let YamlValue::Scalar(_) = node.value {
         return Some(MetricsListen { address: address(walk, node, listen)?, pair: None, token: None });
     }
     let map = walk.map(node, "metrics-listen", &names(keys::METRICS))?;
@@ -53,7 +58,7 @@ pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path, listen: Option<S
     Some(MetricsListen { address: address?, pair: certificate.zip(key), token })
 }
 
-fn address(walk: &Walk<'_>, node: &Node, listen: Option<SocketAddr>) -> Option<SocketAddr> {
+fn address(walk: &YamlReader<'_>, node: &YamlNode, listen: Option<SocketAddr>) -> Option<SocketAddr> {
     let form = "an address with a port, such as 192.0.2.10:9871";
     let address = canonical(walk.parse(node, "metrics-listen", form)?);
     let wrong = if address.port() == 0 {
@@ -65,6 +70,6 @@ fn address(walk: &Walk<'_>, node: &Node, listen: Option<SocketAddr>) -> Option<S
     } else {
         return Some(address);
     };
-    walk.problem(node.place, format!("metrics-listen {address} {wrong}"));
+    walk.error(node.position, format!("metrics-listen {address} {wrong}"));
     None
 }

@@ -18,7 +18,7 @@
 
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{Map, Node, Walk};
+use defib_base::yaml::{YamlMap, YamlNode, YamlReader};
 use defib_engine::maintenance::Maintenance;
 
 use super::keys::{self, names};
@@ -141,15 +141,15 @@ impl Kind {
 }
 
 /// Reads the list. Receivers that cannot be read are left out, and reported to `walk`.
-pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path, proxy: Option<&String>) -> Vec<Receiver> {
+pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path, proxy: Option<&String>) -> Vec<Receiver> {
     let items = walk.list_up_to(node, "notify", RECEIVERS_MAX).unwrap_or_default();
-    let read = items.iter().filter_map(|item| Some((receiver(walk, item, folder)?, item.place)));
+    let read = items.iter().filter_map(|item| Some((receiver(walk, item, folder)?, item.position)));
     let read: Vec<_> = read.collect();
-    walk.unique("receiver", read.iter().map(|(one, place)| (&one.name, *place)));
+    walk.check_unique("receiver", read.iter().map(|(one, place)| (&one.name, *place)));
     read.into_iter().map(|(one, _)| Receiver { proxy: proxy.cloned(), ..one }).collect()
 }
 
-fn receiver(walk: &Walk<'_>, node: &Node, folder: &Path) -> Option<Receiver> {
+fn receiver(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path) -> Option<Receiver> {
     let map = walk.map(node, "a receiver", &names(keys::RECEIVER))?;
     let name = walk.required(&map, "name").and_then(|node| walk.name(node, "name"));
     let kind = walk.required(&map, "to").and_then(|node| word(walk, node, "to", &KINDS));
@@ -182,54 +182,54 @@ fn receiver(walk: &Walk<'_>, node: &Node, folder: &Path) -> Option<Receiver> {
     Some(receiver)
 }
 
-fn without_effect(walk: &Walk<'_>, map: &Map<'_>, receiver: &Receiver) {
+fn without_effect(walk: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &Receiver) {
     for (key, kinds) in ONLY_FOR {
         if let Some(node) = map.get(key).filter(|_| !kinds.contains(&receiver.kind)) {
             let mut names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
             let last = names.pop().unwrap_or_default();
             let others = if names.is_empty() { String::new() } else { names.join(", ") + " and " };
-            walk.problem(node.place, format!("{key} is only for {others}{last}"));
+            walk.error(node.position, format!("{key} is only for {others}{last}"));
         }
     }
     for key in ["url-file", "ca"] {
         if let Some(node) = map.get(key).filter(|_| receiver.kind == Kind::Command) {
-            walk.problem(node.place, format!("a command takes no {key}: its program has its own configuration"));
+            walk.error(node.position, format!("a command takes no {key}: its program has its own configuration"));
         }
     }
     if let Some(node) = map.get("people").filter(|_| receiver.kind == Kind::Ntfy && map.get("seen-url-file").is_none())
     {
-        walk.problem(node.place, "people needs seen-url-file: their buttons write to that topic".to_owned());
+        walk.error(node.position, "people needs seen-url-file: their buttons write to that topic".to_owned());
     }
     if let Some(node) = map.get("seen-url-file").filter(|_| receiver.url.is_some() && receiver.seen_url == receiver.url)
     {
-        walk.problem(node.place, "seen-url-file names a second topic, not that of url-file".to_owned());
+        walk.error(node.position, "seen-url-file names a second topic, not that of url-file".to_owned());
     }
 }
 
-fn word<T: Copy>(walk: &Walk<'_>, node: &Node, key: &str, words: &[(&'static str, T)]) -> Option<T> {
+fn word<T: Copy>(walk: &YamlReader<'_>, node: &YamlNode, key: &str, words: &[(&'static str, T)]) -> Option<T> {
     let find = |text: &str| words.iter().find(|(word, _)| *word == text).map(|(_, value)| *value);
-    walk.word(node.place, walk.text(node, key)?, key, find, words.iter().map(|(word, _)| *word))
+    walk.keyword(node.position, walk.text(node, key)?, key, find, words.iter().map(|(word, _)| *word))
 }
 
-fn texts(walk: &Walk<'_>, node: &Node, key: &str, most: usize) -> Vec<String> {
+fn texts(walk: &YamlReader<'_>, node: &YamlNode, key: &str, most: usize) -> Vec<String> {
     let items = walk.list_up_to(node, key, most).unwrap_or_default();
     items.iter().filter_map(|item| walk.text(item, &format!("each entry of {key}"))).map(str::to_owned).collect()
 }
 
-fn chat(walk: &Walk<'_>, node: &Node) -> Option<String> {
+fn chat(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
     let text = walk.text(node, "chat")?;
     let channel = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if text.parse::<i64>().is_err() && !text.strip_prefix('@').is_some_and(channel) {
-        walk.problem(node.place, "chat is a chat's id, such as \"-1001234567890\", or \"@CHANNEL\"".to_owned());
+        walk.error(node.position, "chat is a chat's id, such as \"-1001234567890\", or \"@CHANNEL\"".to_owned());
     }
     Some(text.to_owned())
 }
 
 /// A program with a slash in its name is a file, from the configuration's folder. Any other is looked up in `PATH`.
-fn command(walk: &Walk<'_>, node: &Node, folder: &Path) -> Vec<String> {
+fn command(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path) -> Vec<String> {
     let Some(listed) = walk.list(node, "command") else { return Vec::new() };
     if listed.is_empty() {
-        walk.problem(node.place, "command is a program and its arguments, such as [apprise, -v]".to_owned());
+        walk.error(node.position, "command is a program and its arguments, such as [apprise, -v]".to_owned());
     }
     let mut words = texts(walk, node, "command", WORDS_MAX);
     if let Some(program) = words.first_mut().filter(|program| program.contains('/')) {
@@ -240,13 +240,15 @@ fn command(walk: &Walk<'_>, node: &Node, folder: &Path) -> Vec<String> {
 
 /// The path of a file, from the configuration's folder or from systemd's credentials. If systemd's variable is not set,
 /// the path keeps the variable's name, so that a later error shows it.
-pub(super) fn file(walk: &Walk<'_>, map: &Map<'_>, key: &str, folder: &Path) -> Option<PathBuf> {
+pub(super) fn file(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, folder: &Path) -> Option<PathBuf> {
     let node = map.get(key)?;
     let text = walk.text(node, key)?;
     if text.contains("://") {
         // The line itself is not quoted, because it contains the secret.
-        let line = node.place.line;
-        walk.whole(format!("line {line}: {key} is the path of a file that holds the address, not the address itself"));
+        let line = node.position.line;
+        walk.file_error(format!(
+            "line {line}: {key} is the path of a file that holds the address, not the address itself"
+        ));
         return None;
     }
     let credential = text.strip_prefix(CREDENTIALS).and_then(|text| text.strip_prefix('/'));

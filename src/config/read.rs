@@ -7,7 +7,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use defib_base::yaml::{self, Map, Node, Place, Problems, Walk};
+use defib_base::yaml::{self, SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader};
 use defib_engine::limit::Disruptive;
 use defib_engine::threshold::Thresholds;
 
@@ -32,7 +32,7 @@ const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALH
 ///
 /// # Errors
 /// Everything that is wrong, in the order of the file.
-pub fn read(file: &Path) -> Result<Config, Problems> {
+pub fn read(file: &Path) -> Result<Config, YamlErrors> {
     Draft::new(file, &text(file)?).end()
 }
 
@@ -40,19 +40,19 @@ pub fn read(file: &Path) -> Result<Config, Problems> {
 ///
 /// # Errors
 /// Every other mistake.
-pub fn read_without_clusters(file: &Path) -> Result<Config, Problems> {
+pub fn read_without_clusters(file: &Path) -> Result<Config, YamlErrors> {
     let text = text(file)?;
-    let walk = Walk::new(file, &text);
+    let walk = YamlReader::new(file, &text);
     let config = document(&walk, file, false).map(|(config, ..)| config);
-    walk.end(config)
+    walk.finish(config)
 }
 
 /// The file's text.
 ///
 /// # Errors
 /// The reason why it cannot be read as text.
-pub fn text(file: &Path) -> Result<String, Problems> {
-    yaml::text(file, BYTES_MAX)
+pub fn text(file: &Path) -> Result<String, YamlErrors> {
+    yaml::read_text(file, BYTES_MAX)
 }
 
 /// Reads as much as possible of a file with mistakes. This is enough to find the journal, and with it the daemon, which
@@ -76,13 +76,13 @@ pub fn in_spite_of_mistakes(file: &Path) -> Option<Config> {
 #[derive(Debug)]
 pub struct Draft<'a> {
     /// Collects the mistakes.
-    pub walk: Walk<'a>,
+    pub walk: YamlReader<'a>,
     /// The configuration as far as it could be read; none: too little could be read.
     pub config: Option<Config>,
     /// The armed playbooks of all clusters.
     pub armed: Vec<Armed>,
     /// The place that names the folder of playbooks; none: it is not named.
-    pub playbooks: Option<Place>,
+    pub playbooks: Option<SourcePosition>,
 }
 
 /// A playbook that a cluster arms.
@@ -91,7 +91,7 @@ pub struct Armed {
     /// Its name, as it is written.
     pub playbook: String,
     /// Its place in the file.
-    pub place: Place,
+    pub place: SourcePosition,
     /// The thresholds of the cluster's findings.
     pub thresholds: Thresholds,
 }
@@ -100,7 +100,7 @@ impl<'a> Draft<'a> {
     /// Reads a file with this text.
     #[must_use]
     pub fn new(file: &'a Path, text: &'a str) -> Draft<'a> {
-        let walk = Walk::new(file, text);
+        let walk = YamlReader::new(file, text);
         match document(&walk, file, true) {
             Some((config, armed, playbooks)) => Draft { walk, config: Some(config), armed, playbooks },
             None => Draft { walk, config: None, armed: Vec::new(), playbooks: None },
@@ -111,15 +111,15 @@ impl<'a> Draft<'a> {
     ///
     /// # Errors
     /// Everything that is wrong, in the order of the file.
-    pub fn end(self) -> Result<Config, Problems> {
-        self.walk.end(self.config)
+    pub fn end(self) -> Result<Config, YamlErrors> {
+        self.walk.finish(self.config)
     }
 }
 
 /// The configuration, the playbooks that it arms, and the place that names their folder. An invalid mode or address is
 /// replaced by its default, so that the rest is still checked. The mistake in `walk` refuses the file later. `watches`:
 /// the file must name a cluster.
-fn document(walk: &Walk<'_>, file: &Path, watches: bool) -> Option<(Config, Vec<Armed>, Option<Place>)> {
+fn document(walk: &YamlReader<'_>, file: &Path, watches: bool) -> Option<(Config, Vec<Armed>, Option<SourcePosition>)> {
     let root = yaml::parse(walk)?;
     let map = walk.map(&root, "the file", &names(keys::FILE))?;
     let folder = file.parent().unwrap_or(Path::new(""));
@@ -172,18 +172,18 @@ fn document(walk: &Walk<'_>, file: &Path, watches: bool) -> Option<(Config, Vec<
             clusters,
         },
         armed,
-        map.get("playbooks").map(|node| node.place),
+        map.get("playbooks").map(|node| node.position),
     ))
 }
 
-fn mode(walk: &Walk<'_>, map: &Map<'_>) -> Option<Mode> {
+fn mode(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Mode> {
     let Some(node) = map.get("mode") else { return Some(Mode::default()) };
     let find = |text: &str| MODES.iter().find(|(word, _)| *word == text).map(|(_, mode)| *mode);
-    walk.word(node.place, walk.text(node, "mode")?, "mode", find, MODES.iter().map(|(word, _)| *word))
+    walk.keyword(node.position, walk.text(node, "mode")?, "mode", find, MODES.iter().map(|(word, _)| *word))
 }
 
 /// How often machines may be rebooted. Missing keys have their defaults.
-fn disruptive(walk: &Walk<'_>, node: &Node) -> Disruptive {
+fn disruptive(walk: &YamlReader<'_>, node: &YamlNode) -> Disruptive {
     let usual = Disruptive::default();
     let Some(map) = walk.map(node, "disruptive", &names(keys::DISRUPTIVE)) else { return usual };
     let limit = |key: &str, usual| map.get(key).and_then(|node| walk.limit(node, key)).unwrap_or(usual);
@@ -194,59 +194,61 @@ fn disruptive(walk: &Walk<'_>, node: &Node) -> Disruptive {
 ///
 /// # Errors
 /// What is wrong with the key or the value.
-pub fn set_disruptive(disruptive: &mut Disruptive, key: &str, value: &str) -> Result<(), Problems> {
+pub fn set_disruptive(disruptive: &mut Disruptive, key: &str, value: &str) -> Result<(), YamlErrors> {
     let file = format!("disruptive.{key}");
-    let walk = Walk::new(Path::new(&file), value);
+    let walk = YamlReader::new(Path::new(&file), value);
     let read = yaml::parse(&walk).and_then(|node| {
         match key {
             "per-node" => disruptive.per_node = walk.limit(&node, key)?,
             "per-fleet" => disruptive.per_fleet = walk.limit(&node, key)?,
-            _ => walk.problem(node.place, format!("no figure {key}; there are {}", names(keys::DISRUPTIVE).join(", "))),
+            _ => {
+                walk.error(node.position, format!("no figure {key}; there are {}", names(keys::DISRUPTIVE).join(", ")))
+            }
         }
         Some(())
     });
-    walk.end(read)
+    walk.finish(read)
 }
 
-fn listen(walk: &Walk<'_>, node: &Node) -> Option<SocketAddr> {
+fn listen(walk: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
     let address = canonical(walk.parse(node, "listen", "an address with a port, such as 127.0.0.1:9870")?);
     if !address.ip().is_loopback() {
         let text = format!("listen {address} is reachable from outside; only a loopback address is served");
-        walk.problem(node.place, text);
+        walk.error(node.position, text);
         return None;
     }
     Some(address)
 }
 
 /// Names of hosts, without ports.
-fn hosts(walk: &Walk<'_>, node: &Node) -> Vec<String> {
+fn hosts(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
     let items = walk.list_up_to(node, "names", NAMES_MAX).unwrap_or_default();
-    let read = |node: &Node| {
+    let read = |node: &YamlNode| {
         let name = walk.text(node, "name")?;
         let plain = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
         if name.is_empty() || !name.chars().all(plain) {
-            walk.problem(node.place, format!("name {name} is no host's name, such as ops.example (without a port)"));
+            walk.error(node.position, format!("name {name} is no host's name, such as ops.example (without a port)"));
             return None;
         }
-        Some((name.to_owned(), node.place))
+        Some((name.to_owned(), node.position))
     };
     let names: Vec<_> = items.iter().filter_map(read).collect();
-    walk.unique("name", names.iter().map(|(name, place)| (name, *place)));
+    walk.check_unique("name", names.iter().map(|(name, place)| (name, *place)));
     names.into_iter().map(|(name, _)| name).collect()
 }
 
-fn canaries(walk: &Walk<'_>, node: &Node) -> Vec<(SocketAddr, Place)> {
+fn canaries(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
     let items = walk.list_up_to(node, "canaries", CANARIES_MAX).unwrap_or_default();
-    let read = |node| socket(walk, node, "canary", None).map(|address| (address, node.place));
+    let read = |node| socket(walk, node, "canary", None).map(|address| (address, node.position));
     let canaries: Vec<_> = items.iter().filter_map(read).collect();
-    walk.unique("canary", canaries.iter().copied());
+    walk.check_unique("canary", canaries.iter().copied());
     canaries
 }
 
-fn clusters(walk: &Walk<'_>, node: &Node, whole: &Whole<'_>) -> Vec<Read> {
+fn clusters(walk: &YamlReader<'_>, node: &YamlNode, whole: &Whole<'_>) -> Vec<Read> {
     let Some(items) = walk.list_up_to(node, "clusters", CLUSTERS_MAX) else { return Vec::new() };
     if items.is_empty() {
-        walk.problem(node.place, "clusters is empty; at least one is watched".to_owned());
+        walk.error(node.position, "clusters is empty; at least one is watched".to_owned());
     }
     items.iter().filter_map(|item| cluster::read(walk, item, whole)).collect()
 }

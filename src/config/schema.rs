@@ -3,7 +3,7 @@
 //! It is for editors: names, keys and shapes. `defib config check` finds mistakes that involve two keys or another
 //! file.
 
-use defib_base::yaml::{DURATION, LIMIT, NAME};
+use defib_base::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
 use defib_engine::diagnosis::{self, Rule};
 use defib_engine::threshold::Unit;
 use serde_json::{Map, Value, json};
@@ -39,15 +39,15 @@ fn map(keys: &[Key]) -> Value {
 fn of(shape: &Shape) -> Value {
     match shape {
         Shape::Text => json!({ "type": "string", "minLength": 1 }),
-        Shape::Name => text(NAME),
+        Shape::Name => text(NAME_PATTERN),
         Shape::Form(pattern) => text(pattern),
         Shape::Word(words) => json!({ "enum": words() }),
-        Shape::Duration => text(DURATION),
-        Shape::Limit => text(LIMIT),
+        Shape::Duration => text(DURATION_PATTERN),
+        Shape::Limit => text(LIMIT_PATTERN),
         Shape::Number(least, most) => json!({ "type": "integer", "minimum": least, "maximum": most }),
         Shape::Map(keys) => map(keys),
         Shape::Named(keys, most) => json!({
-            "type": "object", "propertyNames": text(NAME), "additionalProperties": map(keys), "maxProperties": most
+            "type": "object", "propertyNames": text(NAME_PATTERN), "additionalProperties": map(keys), "maxProperties": most
         }),
         Shape::List(item, most) => json!({ "type": "array", "items": of(item), "maxItems": most }),
         Shape::Thresholds => json!({ "$ref": "#/$defs/thresholds" }),
@@ -63,12 +63,12 @@ fn text(pattern: &str) -> Value {
 fn findings() -> Value {
     let figure = |rule: &Rule, key: &str| match rule.thresholds.iter().find(|one| one.name == key) {
         Some(one) => match one.unit {
-            Unit::Time => text(DURATION),
+            Unit::Time => text(DURATION_PATTERN),
             Unit::Count => json!({ "type": "integer", "minimum": one.least, "maximum": one.most }),
             _ => json!({ "type": "number", "minimum": one.least, "maximum": one.most }),
         },
         // The other keys are durations: how long a condition must last before its finding opens or closes.
-        None => text(DURATION),
+        None => text(DURATION_PATTERN),
     };
     let finding = |rule: &&'static Rule| {
         let keys: Map<String, Value> = thresholds::keys(rule).map(|key| (key.to_owned(), figure(rule, key))).collect();

@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_base::yaml::{Node, Walk, quoted};
+use defib_base::yaml::{YamlNode, YamlReader, quote_value};
 
 use super::fields::{home, path};
 use super::keys::{self, names};
@@ -30,11 +30,11 @@ pub struct Schedule {
 }
 
 /// Reads the key. `asked`: the cluster has a certificate for etcd, which a snapshot needs.
-pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path, asked: bool) -> Option<Schedule> {
+pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path, asked: bool) -> Option<Schedule> {
     let map = walk.map(node, "snapshots", &names(keys::SNAPSHOTS))?;
     if !asked {
-        walk.problem(
-            node.place,
+        walk.error(
+            node.position,
             "snapshots need the key \"etcd\" beside them: a certificate that etcd takes".to_owned(),
         );
     }
@@ -44,14 +44,14 @@ pub(super) fn read(walk: &Walk<'_>, node: &Node, folder: &Path, asked: bool) -> 
     Some(Schedule { every: every?, keep: keep?, folder: folder? })
 }
 
-fn every(walk: &Walk<'_>, node: &Node) -> Option<Duration> {
+fn every(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
     let text = walk.text(node, "every")?;
     let Ok(every) = humantime::parse_duration(text) else {
-        walk.problem(node.place, format!("every {} is not a duration such as 6h or 1day", quoted(text)));
+        walk.error(node.position, format!("every {} is not a duration such as 6h or 1day", quote_value(text)));
         return None;
     };
     if !(EVERY_MIN..=EVERY_MAX).contains(&every) {
-        walk.problem(node.place, format!("every {} is not between 1m and 30 days", quoted(text)));
+        walk.error(node.position, format!("every {} is not between 1m and 30 days", quote_value(text)));
         return None;
     }
     Some(every)

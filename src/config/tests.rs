@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use defib_base::yaml::Problems;
+use defib_base::yaml::YamlErrors;
 use defib_engine::limit::Limit;
 use proptest::prelude::*;
 
@@ -32,7 +32,7 @@ clusters:
         address: 2001:db8::1
 "#;
 
-fn read_text(text: impl AsRef<[u8]>) -> Result<Config, Problems> {
+fn read_text(text: impl AsRef<[u8]>) -> Result<Config, YamlErrors> {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("defib.yaml");
     std::fs::write(&file, text).unwrap();
@@ -41,8 +41,8 @@ fn read_text(text: impl AsRef<[u8]>) -> Result<Config, Problems> {
 
 /// Every problem as `line:column: text`.
 fn problems(text: impl AsRef<[u8]>) -> Vec<String> {
-    let Problems(problems) = read_text(text).expect_err("it is wrong");
-    problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.text)).collect()
+    let YamlErrors(problems) = read_text(text).expect_err("it is wrong");
+    problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.message)).collect()
 }
 
 /// A cluster with these lines in place of its nodes.
@@ -534,8 +534,8 @@ fn every_mistake_about_who_is_told_is_found_and_no_address_is_shown() {
     let receivers = "notify:\n  - { name: phone, to: ntfi }\n  - { name: bot, to: heartbeat, url-file: a, quiet: { from: 1 } }\n  \
                      - { name: bot, to: ntfy, url-file: a, secret-file: b }\n  \
                      - { name: team, to: webhook, url-file: \"https://hooks.example/T0/secret\" }\n";
-    let Problems(problems) = read_text(with("") + receivers).unwrap_err();
-    let said: Vec<&str> = problems.iter().map(|problem| problem.text.as_str()).collect();
+    let YamlErrors(problems) = read_text(with("") + receivers).unwrap_err();
+    let said: Vec<&str> = problems.iter().map(|problem| problem.message.as_str()).collect();
     for part in [
         "to \"ntfi\"",
         "lacks the key \"url-file\"",
@@ -546,7 +546,7 @@ fn every_mistake_about_who_is_told_is_found_and_no_address_is_shown() {
     ] {
         assert!(said.iter().any(|text| text.contains(part)), "{part}: {said:#?}");
     }
-    assert!(!Problems(problems).to_string().contains("hooks.example"));
+    assert!(!YamlErrors(problems).to_string().contains("hooks.example"));
 }
 
 #[test]

@@ -8,14 +8,14 @@
 
 use std::time::Duration;
 
-use defib_base::yaml::{Node, Walk, choice, quoted};
+use defib_base::yaml::{YamlNode, YamlReader, quote_value, suggest_or_list};
 use defib_engine::diagnosis::{self, Rule};
 use defib_engine::latch::Timing;
 use defib_engine::threshold::{CLOSES_AFTER, OPENS_AFTER, Threshold, Thresholds, Unit, WAIT_MAX};
 use defib_engine::time::Human;
 
 /// Reads the changes to `usual`. Values that cannot be read are left out, and reported to `walk`.
-pub(super) fn read(walk: &Walk<'_>, node: &Node, usual: &Thresholds) -> Thresholds {
+pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, usual: &Thresholds) -> Thresholds {
     let mut thresholds = usual.clone();
     let findings: Vec<&'static str> = diagnosis::ALL.iter().map(|rule| rule.name).collect();
     let Some(map) = walk.map(node, "thresholds", &findings) else { return thresholds };
@@ -27,11 +27,11 @@ pub(super) fn read(walk: &Walk<'_>, node: &Node, usual: &Thresholds) -> Threshol
             let Some(node) = map.get(key) else { continue };
             let set = walk.text(node, key).map(|text| set(&mut thresholds, rule, key, text));
             if let Some(Err(problem)) = set {
-                walk.problem(node.place, problem);
+                walk.error(node.position, problem);
             }
         }
         for misfit in thresholds.misfits(rule.thresholds) {
-            walk.problem(node.place, format!("{}: {misfit}", rule.name));
+            walk.error(node.position, format!("{}: {misfit}", rule.name));
         }
     }
     thresholds
@@ -57,8 +57,8 @@ pub fn set(thresholds: &mut Thresholds, rule: &'static Rule, key: &str, text: &s
         CLOSES_AFTER => Timing { close_after: wait(rule, key, text)?, ..timing },
         other => {
             let known: Vec<&str> = keys(rule).collect();
-            let hint = choice(other, &known, "there are");
-            return Err(format!("{} has no {}; {hint}", rule.name, quoted(other)));
+            let hint = suggest_or_list(other, &known, "there are");
+            return Err(format!("{} has no {}; {hint}", rule.name, quote_value(other)));
         }
     };
     thresholds.wait(rule.name, timing);
@@ -72,10 +72,10 @@ fn figure(threshold: &Threshold, text: &str) -> Result<f64, String> {
         Unit::Count => ("a whole number", text.parse::<u32>().ok().map(f64::from)),
         _ => ("a number", text.parse().ok().filter(|value: &f64| value.is_finite())),
     };
-    let value = value.ok_or_else(|| format!("{finding}: {name} {} is not {form}", quoted(text)))?;
+    let value = value.ok_or_else(|| format!("{finding}: {name} {} is not {form}", quote_value(text)))?;
     if !(*least..=*most).contains(&value) {
         let (least, most) = (threshold.show(*least), threshold.show(*most));
-        return Err(format!("{finding}: {name} {} is not between {least} and {most}", quoted(text)));
+        return Err(format!("{finding}: {name} {} is not between {least} and {most}", quote_value(text)));
     }
     Ok(value)
 }
@@ -83,7 +83,7 @@ fn figure(threshold: &Threshold, text: &str) -> Result<f64, String> {
 fn wait(rule: &Rule, key: &str, text: &str) -> Result<Duration, String> {
     let form = format!("a duration from 0s to {}", Human(WAIT_MAX));
     let wait = duration(text).filter(|wait| *wait <= WAIT_MAX);
-    wait.ok_or_else(|| format!("{}: {key} {} is not {form}", rule.name, quoted(text)))
+    wait.ok_or_else(|| format!("{}: {key} {} is not {form}", rule.name, quote_value(text)))
 }
 
 fn duration(text: &str) -> Option<Duration> {

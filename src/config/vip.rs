@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 
-use defib_base::yaml::{Map, Walk};
+use defib_base::yaml::{YamlMap, YamlReader};
 use defib_engine::settings::VipProvider;
 
 use super::fields::socket;
@@ -87,14 +87,14 @@ impl fmt::Display for Vip {
 }
 
 /// Reads both keys of a cluster.
-pub(super) fn read(walk: &Walk<'_>, cluster: &Map<'_>, default_port: u16) -> Option<Vip> {
+pub(super) fn read(walk: &YamlReader<'_>, cluster: &YamlMap<'_>, default_port: u16) -> Option<Vip> {
     let provider = cluster.get("vip-provider").and_then(|node| {
         if cluster.get("vip").is_none() {
-            walk.problem(node.place, "vip-provider needs the key \"vip\" in its cluster".to_owned());
+            walk.error(node.position, "vip-provider needs the key \"vip\" in its cluster".to_owned());
         }
         let find = |text: &str| PROVIDERS.into_iter().find(|(word, _)| *word == text).map(|(_, provider)| provider);
         let words = PROVIDERS.iter().map(|(word, _)| *word);
-        walk.word(node.place, walk.text(node, "vip-provider")?, "vip-provider", find, words)
+        walk.keyword(node.position, walk.text(node, "vip-provider")?, "vip-provider", find, words)
     });
     let node = cluster.get("vip")?;
     let text = walk.text(node, "vip")?;

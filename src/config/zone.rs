@@ -44,7 +44,7 @@ pub(super) fn named(name: &str) -> Result<Zone, ZoneError> {
     }
     let folder = std::env::var_os(VARIABLE).filter(|folder| !folder.is_empty()).map_or(FOLDER.into(), PathBuf::from);
     let missing = |_| if folder.is_dir() { ZoneError::Unknown } else { ZoneError::NoFolder(folder.clone()) };
-    let bytes = file::read(&folder.join(name), BYTES_MAX).map_err(missing)?;
+    let bytes = file::read_limited(&folder.join(name), BYTES_MAX).map_err(missing)?;
     TimeZone::from_tz_data(&bytes).ok().as_ref().and_then(listed).ok_or(ZoneError::Unknown)
 }
 

@@ -16,7 +16,7 @@ use crate::client::etcd::Member;
 use crate::clients::Clients;
 use crate::clock::Clock;
 use crate::hub::Hub;
-use crate::shown::causes;
+use crate::sanitize::format_error_chain;
 use crate::snapshot::{self, SnapshotFolder};
 
 /// How often it is checked whether a snapshot is due.
@@ -112,7 +112,7 @@ async fn take(
     };
     let own = Arc::clone(snapshots);
     let file = off_loop(move || own.next(now).map_err(|error| unusable(&own, &error))).await?;
-    let saved = snapshot::save(member, &file).await.map_err(|error| causes(&error))?;
+    let saved = snapshot::save(member, &file).await.map_err(|error| format_error_chain(&error))?;
     let own = Arc::clone(snapshots);
     let went = off_loop(move || own.prune().map_err(|error| unusable(&own, &error))).await?;
     let gone = if went == 0 { String::new() } else { format!("; {went} old ones are gone") };

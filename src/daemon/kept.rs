@@ -58,7 +58,7 @@ impl Kept {
 
     /// Reads what an open journal remembers, and logs what an operator should know about it.
     fn of(opened: Opened, config: &Config, clock: Clock, lived_until_ms: Option<i64>) -> Kept {
-        let boot = clock::boot();
+        let boot = clock::current_boot_time();
         if boot.is_none() {
             tracing::warn!(
                 "/proc does not say which boot this is: after a start only the wall clock ages what was spent"

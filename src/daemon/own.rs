@@ -84,11 +84,11 @@ pub(super) fn pause_file(journal: &Path) -> Option<String> {
     if file.metadata().is_ok_and(|found| !found.is_file()) {
         return Some("no reason given: it is no regular file".to_owned());
     }
-    let bytes = match crate::file::read(&file, BYTES_MAX) {
+    let bytes = match crate::file::read_limited(&file, BYTES_MAX) {
         Ok(bytes) => bytes,
         Err(error) => return Some(format!("the file cannot be read: {error}")),
     };
-    let text = crate::file::decoded(&bytes).unwrap_or_else(|readable| readable);
+    let text = crate::file::decode_text(&bytes).unwrap_or_else(|readable| readable);
     let first = text.lines().next().unwrap_or_default().trim();
     Some(if first.is_empty() { "no reason given" } else { first }.to_owned())
 }

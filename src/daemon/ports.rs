@@ -30,7 +30,7 @@ use crate::journal::{Body, Journal, JournalError, NewRecord, WriteBatch, records
 use crate::metrics::{self, Gauges};
 use crate::report::layers;
 use crate::report::recorded::StateRows;
-use crate::shown::causes;
+use crate::sanitize::format_error_chain;
 
 /// Lines of the story that wait for the terminal. Further ones are not printed, but the journal has them all.
 pub(super) const STORY_MAX: usize = 1024;
@@ -123,7 +123,7 @@ impl<O> Live<O> {
             Err(why) => then(Err(why.clone())),
             Ok(journal) => {
                 let batch = WriteBatch { records: vec![record], ..WriteBatch::default() };
-                journal.append(batch, move |result| then(result.map_err(|error| causes(&error))));
+                journal.append(batch, move |result| then(result.map_err(|error| format_error_chain(&error))));
             }
         }
     }
@@ -252,7 +252,7 @@ impl<O: Outside> Ports for Live<O> {
         for (step, _) in &batch.outcomes {
             self.open.remove(&step.0);
         }
-        let mut rows = records::rows(&batch, crate::clock::boot().as_ref());
+        let mut rows = records::rows(&batch, crate::clock::current_boot_time().as_ref());
         if !rows.intents.is_empty() {
             rows.watched = self.binding.unwritten();
         }
@@ -330,7 +330,7 @@ impl<O: Outside> Ports for Live<O> {
 /// Logs that the journal did not accept a batch. If the journal was removed or replaced, only a new start finds out
 /// what is there instead.
 fn refused(error: &JournalError, taken: &Notify) {
-    tracing::error!(error = causes(error), "the journal did not take what it was told");
+    tracing::error!(error = format_error_chain(error), "the journal did not take what it was told");
     if error.asks_for_a_start() {
         taken.notify_one();
     }

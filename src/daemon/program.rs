@@ -20,7 +20,7 @@ use crate::hub::{Hub, Question, Settled};
 use crate::journal::body::Start;
 use crate::journal::recording::Recorder;
 use crate::journal::{Body, Journal, NewRecord};
-use crate::shown::causes;
+use crate::sanitize::format_error_chain;
 use crate::web::Listening;
 
 /// The parts of a program.
@@ -68,7 +68,7 @@ impl<O: Outside> Program<O> {
         let hub = Arc::new(hub);
         let served = match serve(&hub, folder, listening, journal.is_ok()) {
             Err(error) if model => {
-                tracing::warn!(error = causes(&error), "nobody can ask this rehearsal anything");
+                tracing::warn!(error = format_error_chain(&error), "nobody can ask this rehearsal anything");
                 Served::default()
             }
             served => served?,

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::thread::Thread;
 use super::{DaemonError, Outside, backup, own};
-use crate::awake;
+use crate::awake_time;
 use crate::clients::Clients;
 use crate::clock::Clock;
 use crate::config::{Cluster, Config};
@@ -65,7 +65,8 @@ impl Real {
         clock: Clock,
         snapshots: Option<Arc<Hub>>,
     ) -> Result<Real, DaemonError> {
-        let asking = Thread::start("clusters", async { match awake::pulse().await {} }).map_err(DaemonError::Ask)?;
+        let asking = Thread::start("clusters", async { match awake_time::run_heartbeat().await {} })
+            .map_err(DaemonError::Ask)?;
         let evidence = config.journal.join(EVIDENCE);
         let executor = Executor::new(Arc::new(Clients::new(&[])), clock, evidence, events.clone());
         {

@@ -139,7 +139,7 @@ pub fn since_first_cue(at: UnixMs) -> Option<Duration> {
 /// [`DaemonError`], before the story began.
 pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_>)) -> Result<(), DaemonError> {
     let mut ends = signalled()?;
-    let (clock, hand) = Clock::modelled(BEGINS);
+    let (clock, hand) = Clock::simulated(BEGINS);
     hand.set(BEGINS_AT);
     let journal = Journal::open_model(&rehearsal.journal, clock.now().wall)?.journal;
     let Rehearsal { story, settings, seed, .. } = &rehearsal;

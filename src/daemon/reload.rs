@@ -28,7 +28,7 @@ use crate::driver::Driver;
 use crate::hub::{Hub, Reload};
 use crate::journal::{Body, Journal, body};
 use crate::logs::Folder;
-use crate::yaml::Problems;
+use crate::yaml::YamlErrors;
 use crate::{compose, faults, file, keys, metrics, notify, playbook};
 
 /// A configuration with its playbooks.
@@ -68,13 +68,13 @@ fn judged(old: &Loaded) -> Result<(Loaded, Vec<String>), Vec<String>> {
     if matches!(file.try_exists(), Ok(false)) {
         return Err(vec![format!("{}: there is no such file. Put it back before you restart defib", file.display())]);
     }
-    if file::is_of_the_start(file) {
+    if file::uses_startup_copy(file) {
         return Err(vec![format!(
             "{}: defib's user may not read it, and has only the copy that systemd made at the start. Run `systemctl restart defib`",
             file.display()
         )]);
     }
-    let wrong = |problems: Problems| problems.0.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let wrong = |problems: YamlErrors| problems.0.iter().map(ToString::to_string).collect::<Vec<_>>();
     let read = compose::read(&old.config.file, |folder| playbook::load(playbook::SHIPPED, folder));
     let (config, playbooks) = read.map_err(wrong)?;
     only_at_a_start(&old.config, &config).map_err(wrong)?;

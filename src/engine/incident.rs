@@ -34,7 +34,7 @@ pub use self::open::Open;
 pub(crate) use self::open::{Places, Sign};
 
 use self::words::{UNVERIFIABLE, changes, record};
-use crate::diagnosis::{self, Part, map};
+use crate::diagnosis::{self, Component, map};
 use crate::finding::{Class, FindingKey, Layer};
 use crate::record::{IncidentState, Record};
 use crate::saved::OpenIncident;
@@ -460,7 +460,7 @@ fn hurts(key: &FindingKey) -> bool {
 
 /// Whether the finding reports a recent OOM kill in the control plane.
 fn is_kill(key: &FindingKey) -> bool {
-    diagnosis::rule(key.rule).is_some_and(|rule| matches!(rule.part, Part::ApiMemory | Part::EtcdMemory))
+    diagnosis::rule(key.rule).is_some_and(|rule| matches!(rule.part, Component::ApiMemory | Component::EtcdMemory))
 }
 
 fn reach(group: &BTreeSet<FindingKey>) -> Option<Layer> {
@@ -478,7 +478,7 @@ fn root(group: &BTreeSet<FindingKey>, open: &Open) -> Option<FindingKey> {
 
 /// Findings in doubt come last. The one that explains most outages comes first. Then the order is by part from the
 /// lowest, by time, by name.
-fn rank(key: &FindingKey, open: &Open) -> (bool, Reverse<usize>, Option<Part>, Option<Tick>, FindingKey) {
+fn rank(key: &FindingKey, open: &Open) -> (bool, Reverse<usize>, Option<Component>, Option<Tick>, FindingKey) {
     let part = diagnosis::rule(key.rule).map(|rule| rule.part);
     (open.doubted.contains_key(key), Reverse(open.outages_from(key)), part, open.get(key).copied(), key.clone())
 }

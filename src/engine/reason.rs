@@ -250,11 +250,11 @@ macro_rules! reason {
         let _ = || format_args!($words $(, $name = "")*).to_string();
         $crate::reason::Reason::new(
             $words,
-            vec![$((stringify!($name), $crate::reason::reason!(@figure $name $(= $value)?))),*],
+            vec![$((stringify!($name), $crate::reason::reason!(@value $name $(= $value)?))),*],
         )
     }};
-    (@figure $name:ident) => { $crate::reason::ToFigure::figure(&$name) };
-    (@figure $name:ident = $value:expr) => { $crate::reason::ToFigure::figure(&$value) };
+    (@value $name:ident) => { $crate::reason::ToFigure::figure(&$name) };
+    (@value $name:ident = $value:expr) => { $crate::reason::ToFigure::figure(&$value) };
 }
 pub(crate) use reason;
 

@@ -14,7 +14,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use defib_base::private;
+use defib_base::private_files;
 use rusqlite::Connection;
 
 use super::FILE;
@@ -145,9 +145,9 @@ pub fn two_journals(folder: &Path) -> Option<String> {
 
 fn write(file: &Path, text: &str) -> io::Result<()> {
     let beside = file.with_extension("mark.new");
-    private::adopt(&private::write(&beside, text)?, &beside)?;
+    private_files::chown_to_dir_owner(&private_files::write_atomic(&beside, text)?, &beside)?;
     fs::rename(&beside, file)?;
-    private::sync_folder_of(file)
+    private_files::sync_parent_dir(file)
 }
 
 #[cfg(test)]

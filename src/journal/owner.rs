@@ -11,7 +11,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
-use defib_base::private::{self, ROOT};
+use defib_base::private_files::{self, ROOT_UID};
 
 use super::error::JournalError;
 
@@ -21,13 +21,13 @@ use super::error::JournalError;
 /// [`JournalError::Exposed`] if a file belongs to another user, [`JournalError::Open`] if a mode cannot be set.
 pub(super) fn claim(folder: &Path, files: &[&str]) -> Result<(), JournalError> {
     let existed = folder.exists();
-    private::folder(folder).map_err(JournalError::io("create folder", folder))?;
+    private_files::create_dir_all(folder).map_err(JournalError::io("create folder", folder))?;
     if !existed {
-        let adopted = File::open(folder).and_then(|made| private::adopt(&made, folder));
+        let adopted = File::open(folder).and_then(|made| private_files::chown_to_dir_owner(&made, folder));
         adopted.map_err(JournalError::io("give away folder", folder))?;
     }
     let owner = close(folder, 0o700)?;
-    let trusted = [owner, ROOT, rustix::process::geteuid().as_raw()];
+    let trusted = [owner, ROOT_UID, rustix::process::geteuid().as_raw()];
     for file in files.iter().map(|name| folder.join(name)) {
         // Checks the entry itself, not the target of a link.
         match fs::symlink_metadata(&file) {
@@ -44,8 +44,8 @@ pub(super) fn claim(folder: &Path, files: &[&str]) -> Result<(), JournalError> {
 
 /// Opens a file of the journal to read and write. If it is new, only its owner can use it.
 pub(super) fn open(path: &Path) -> io::Result<File> {
-    match private::create(path) {
-        Ok(file) => private::adopt(&file, path).map(|()| file),
+    match private_files::create_new(path) {
+        Ok(file) => private_files::chown_to_dir_owner(&file, path).map(|()| file),
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             OpenOptions::new().read(true).write(true).open(path)
         }
@@ -58,11 +58,11 @@ fn close(path: &Path, mode: u32) -> Result<u32, JournalError> {
     let found = match fs::metadata(path) {
         Ok(found) => found,
         // A broken link: opening it reports the error.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ROOT),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ROOT_UID),
         Err(error) => return Err(JournalError::io("look at", path)(error)),
     };
     if found.mode() & 0o777 != mode {
-        let root_shares_it = found.is_dir() && found.uid() == ROOT && found.mode() & 0o002 == 0;
+        let root_shares_it = found.is_dir() && found.uid() == ROOT_UID && found.mode() & 0o002 == 0;
         match fs::set_permissions(path, Permissions::from_mode(mode)) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied && root_shares_it => {}
             Err(source) => return Err(JournalError::Open { path: path.to_owned(), mode, source: source.into() }),

@@ -1,7 +1,7 @@
 //! Turns the engine's output into journal rows: each [`Record`] becomes one row, each intent becomes one row, and each
 //! outcome completes one.
 
-use defib_base::clock::Boot;
+use defib_base::clock::BootTime;
 use defib_engine::finding::FindingKey;
 use defib_engine::harm::{Harm, Loss};
 use defib_engine::record::{Batch, Intent, Order, Outcome as Ending, Record, StepId};
@@ -13,7 +13,7 @@ use super::row::{Ended, IntentRow, NewRecord, Outcome, WriteBatch};
 
 /// The engine's batch as rows that are written in one transaction. `boot` is the machine's uptime now.
 #[must_use]
-pub fn rows(batch: &Batch, boot: Option<&Boot>) -> WriteBatch {
+pub fn rows(batch: &Batch, boot: Option<&BootTime>) -> WriteBatch {
     WriteBatch {
         intents: batch.intents.iter().map(|one| intent(one, boot)).collect(),
         outcomes: batch.outcomes.iter().map(|(step, ending)| ended(step, ending, batch.at)).collect(),
@@ -35,7 +35,7 @@ pub fn ended(step: &StepId, ending: &Ending, at: UnixMs) -> Ended {
     Ended { step: step.0.clone(), outcome, detail: ending.detail().to_owned(), ended_at_ms: at.0 }
 }
 
-fn intent(intent: &Intent, boot: Option<&Boot>) -> IntentRow {
+fn intent(intent: &Intent, boot: Option<&BootTime>) -> IntentRow {
     IntentRow {
         step: intent.step.0.clone(),
         run: intent.run.clone(),
@@ -61,7 +61,7 @@ pub fn life(body: Body, at: UnixMs) -> NewRecord {
 
 /// One record as a row. `boot` is the machine's uptime now; the age of a command is counted from it.
 #[must_use]
-pub fn row(record: &Record, cluster: &str, at: UnixMs, boot: Option<&Boot>) -> NewRecord {
+pub fn row(record: &Record, cluster: &str, at: UnixMs, boot: Option<&BootTime>) -> NewRecord {
     let body = match record {
         Record::Finding { key, opened, passes, text, vm, neighbour, values } => {
             let (Named { finding, scope }, change, text) = (named(key), change(*opened), text.clone());
@@ -161,11 +161,11 @@ fn harm(harm: &Harm, cluster: &str) -> body::Harm {
     }
 }
 
-fn command(by: &str, order: &Order, boot: Option<&Boot>) -> body::Command {
+fn command(by: &str, order: &Order, boot: Option<&BootTime>) -> body::Command {
     let asked = body::Command {
         by: by.to_owned(),
         boot: boot.map(|boot| boot.id.clone()),
-        boot_ms: boot.map(|boot| u64::try_from(boot.up.as_millis()).unwrap_or(u64::MAX)),
+        boot_ms: boot.map(|boot| u64::try_from(boot.uptime.as_millis()).unwrap_or(u64::MAX)),
         ..body::Command::default()
     };
     match order {

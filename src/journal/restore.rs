@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_base::clock::Boot;
+use defib_base::clock::BootTime;
 use defib_engine::action::{Action, ActionClass, RestartableService};
 use defib_engine::diagnosis;
 use defib_engine::finding::FindingKey;
@@ -28,7 +28,7 @@ use super::{heirs, records};
 /// What the engine must know about earlier processes: every reservation that may count against a limit, the numbers
 /// that are in use, and the commands that may be in force. `boot` is the machine's uptime now.
 #[must_use]
-pub fn saved(opened: &Opened, boot: Option<&Boot>) -> Saved {
+pub fn saved(opened: &Opened, boot: Option<&BootTime>) -> Saved {
     let Opened { memory, at, .. } = opened;
     // Without an uptime, a reservation's age comes from the wall clock. It is compared with the newest reservation,
     // too, so that a clock that is ahead does not hide any.
@@ -123,7 +123,7 @@ pub fn apply_batch(saved: &mut Saved, batch: &Batch, after: Duration) {
     apply_outcomes(saved, batch);
     saved.reservations.retain(|one| one.age.is_none_or(|age| age <= LONGEST_WINDOW) || ledger::lasts(&one.action));
     // The record was written just now, so its age is zero. The boot's name does not matter.
-    let boot = Boot { id: String::new(), up: Duration::ZERO };
+    let boot = BootTime { id: String::new(), uptime: Duration::ZERO };
     for record in &batch.records {
         apply_record(saved, &records::row(record, cluster, batch.at, Some(&boot)), Some(&boot));
         if let Record::Route { route, .. } = record {
@@ -145,7 +145,7 @@ pub fn apply_outcomes(saved: &mut Saved, batch: &Batch) {
 
 /// Applies one row, in the journal's order: which incidents are open, how runs ended, which findings they left open,
 /// and the commands of people. `now` is the machine's uptime now.
-pub fn apply_record(saved: &mut Saved, record: &NewRecord, now: Option<&Boot>) {
+pub fn apply_record(saved: &mut Saved, record: &NewRecord, now: Option<&BootTime>) {
     let cluster = &record.cluster;
     match &record.body {
         Body::Incident(incident) => apply_incident(saved, cluster, incident),
@@ -201,7 +201,7 @@ fn apply_run(saved: &mut Saved, cluster: &str, run: &body::Run) {
     all.push(Left { playbook: playbook.clone(), node: node.clone(), findings: keys(findings) });
 }
 
-fn apply_command(saved: &mut Saved, cluster: &str, at: UnixMs, command: &body::Command, now: Option<&Boot>) {
+fn apply_command(saved: &mut Saved, cluster: &str, at: UnixMs, command: &body::Command, now: Option<&BootTime>) {
     let age = age(command.asked_at().as_ref(), now);
     match (&command.command, &command.playbook, &command.node) {
         (Order::Pause, ..) => {
@@ -250,8 +250,8 @@ pub fn ages(saved: &mut Saved) -> impl Iterator<Item = (&mut Option<Duration>, U
     ages.chain(saved.acks.iter_mut().map(|one| (&mut one.age, one.at)))
 }
 
-fn age(then: Option<&Boot>, now: Option<&Boot>) -> Option<Duration> {
-    now?.since(then?)
+fn age(then: Option<&BootTime>, now: Option<&BootTime>) -> Option<Duration> {
+    now?.duration_since(then?)
 }
 
 /// A finding from its words in a row; `None` if this program does not know it.

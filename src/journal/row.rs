@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_base::clock::Boot;
+use defib_base::clock::BootTime;
 use rusqlite::Row;
 use rusqlite::types::ValueRef;
 use serde::Serialize;
@@ -74,7 +74,7 @@ pub struct IntentRow {
     /// When it was reserved, Unix milliseconds.
     pub reserved_at_ms: i64,
     /// The same by the machine's uptime, if that was known.
-    pub reserved_boot: Option<Boot>,
+    pub reserved_boot: Option<BootTime>,
     /// The outcome; `None` while the step is open.
     pub outcome: Option<Outcome>,
     /// The outcome in words.
@@ -207,8 +207,8 @@ pub(super) fn intent(row: &Row<'_>) -> rusqlite::Result<(IntentRow, bool)> {
     Ok((intent, sound))
 }
 
-fn boot(id: Option<String>, up_ms: Option<i64>) -> Option<Boot> {
-    Some(Boot { id: id?, up: Duration::from_millis(u64::try_from(up_ms?).ok()?) })
+fn boot(id: Option<String>, up_ms: Option<i64>) -> Option<BootTime> {
+    Some(BootTime { id: id?, uptime: Duration::from_millis(u64::try_from(up_ms?).ok()?) })
 }
 
 /// Whether a record is intact.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use defib_base::private;
+use defib_base::private_files;
 use rusqlite::Connection;
 
 use super::error::JournalError;
@@ -126,11 +126,13 @@ fn add_uuids(connection: &Connection) -> rusqlite::Result<()> {
 /// Writes the journal, with its write-ahead log, to one file. The file is complete, or absent.
 fn copy(connection: &Connection, to: &Path) -> Result<(), JournalError> {
     let partial = to.with_extension("partial");
-    let made = private::write(&partial, "").and_then(|made| private::adopt(&made, &partial).map(|()| made));
+    let made = private_files::write_atomic(&partial, "")
+        .and_then(|made| private_files::chown_to_dir_owner(&made, &partial).map(|()| made));
     let made = made.map_err(JournalError::io("create", &partial))?;
     let copied = connection.execute("VACUUM INTO CAST(? AS TEXT)", [partial.as_os_str().as_encoded_bytes()]);
     let kept = copied.map_err(JournalError::sqlite("copy the older", to)).and_then(|_| {
-        let kept = made.sync_all().and_then(|()| fs::rename(&partial, to)).and_then(|()| private::sync_folder_of(to));
+        let kept =
+            made.sync_all().and_then(|()| fs::rename(&partial, to)).and_then(|()| private_files::sync_parent_dir(to));
         kept.map_err(JournalError::io("write", to))
     });
     // On a full disk it would take the last room.

@@ -225,7 +225,7 @@ fn reserve(transaction: &Transaction<'_>, intents: &[IntentRow]) -> rusqlite::Re
             intent.detail.as_deref().map(clip),
             intent.ended_at_ms,
             intent.reserved_boot.as_ref().map(|boot| &boot.id),
-            intent.reserved_boot.as_ref().map(|boot| i64::try_from(boot.up.as_millis()).unwrap_or(i64::MAX)),
+            intent.reserved_boot.as_ref().map(|boot| i64::try_from(boot.uptime.as_millis()).unwrap_or(i64::MAX)),
         ])?;
         sealer.seal(transaction.last_insert_rowid())?;
     }

@@ -6,23 +6,23 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use defib_engine::diagnosis::{self, Part};
+use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::{FindingKey, Layer};
 use defib_engine::observation::{Changed, Sort};
 use defib_engine::status::Status;
 use defib_engine::time::{Human, UnixMs};
 
 /// No workload reaches these parts.
-const BEYOND_WORKLOADS: [Part; 9] = [
-    Part::Host,
-    Part::Manager,
-    Part::Task,
-    Part::Vm,
-    Part::VmNetwork,
-    Part::Clock,
-    Part::EtcdTrust,
-    Part::ApiTrust,
-    Part::Peers,
+const BEYOND_WORKLOADS: [Component; 9] = [
+    Component::Host,
+    Component::Manager,
+    Component::Task,
+    Component::Vm,
+    Component::VmNetwork,
+    Component::Clock,
+    Component::EtcdTrust,
+    Component::ApiTrust,
+    Component::Peers,
 ];
 
 /// The root of a fault, and when the fault began.
@@ -47,7 +47,9 @@ impl Fault<'_> {
             Sort::Member => rule.layer() >= Layer::Etcd,
             Sort::Configuration | Sort::Version => there && rule.layer() != Layer::Host,
             // A task for one guest loads the disks of all.
-            Sort::Task => rule.layer() <= Layer::Machine || rule.part == Part::Wal || there && change.node.is_some(),
+            Sort::Task => {
+                rule.layer() <= Layer::Machine || rule.part == Component::Wal || there && change.node.is_some()
+            }
             Sort::Action => true,
         }
     }

@@ -16,10 +16,10 @@ use defib::hypervisor::proxmox::api::{Cluster, HostStatus, Resources, Rights, Ta
 use defib::journal::recording::{Recording, RecordingError};
 use defib::journal::{Bad, Journal, JournalError, Reader, restore};
 use defib::observe::klog;
-use defib::promtext::Scanner;
+use defib::promtext::MetricsScanner;
 use defib::report::line;
 use defib::web::routes;
-use defib::yaml::{self, Node, Problems, Value, Walk};
+use defib::yaml::{self, YamlErrors, YamlNode, YamlReader, YamlValue};
 use defib::{compose, config, playbook};
 use defib_engine::action::ActionClass;
 use defib_engine::time::UnixMs;
@@ -56,11 +56,11 @@ const NOW: UnixMs = UnixMs(1_771_286_400_000);
 const KINDS: [&str; 7] = ["start", "command", "announced", "incident", "route", "run", "finding"];
 
 /// Mistakes lie within the text, in words that cannot move a terminal's cursor.
-fn placed(problems: &Problems, text: &str) {
+fn placed(problems: &YamlErrors, text: &str) {
     assert!((1..=PROBLEMS_MAX).contains(&problems.0.len()), "{} mistakes", problems.0.len());
     for problem in &problems.0 {
         assert_eq!(problem.line == 0, problem.column == 0, "{problem}");
-        assert!(!problem.text.is_empty());
+        assert!(!problem.message.is_empty());
         assert!(problem.to_string().len() <= PROBLEM_BYTES_MAX, "{} bytes", problem.to_string().len());
         if problem.line > 0 {
             // The end of the text is a place, on a line of its own where the last one is ended.
@@ -95,7 +95,7 @@ fn a_configuration(bytes: &[u8]) {
         Err(problems) => {
             let own = problems.0.into_iter().filter(|problem| problem.file == file).collect::<Vec<_>>();
             if !own.is_empty() {
-                placed(&Problems(own), &text);
+                placed(&YamlErrors(own), &text);
             }
         }
     }
@@ -281,9 +281,9 @@ fn rows_of_a_journal(bytes: &[u8]) {
 fn figures(bytes: &[u8]) {
     let names = ["etcd_server_has_leader", "etcd_disk_wal_fsync_duration_seconds_bucket"];
     let read = |size: usize| {
-        let (mut scanner, mut samples) = (Scanner::new(&names), Vec::new());
+        let (mut scanner, mut samples) = (MetricsScanner::new(&names), Vec::new());
         bytes.chunks(size).for_each(|chunk| scanner.feed(chunk, |sample| samples.push(format!("{sample:?}"))));
-        scanner.end(|sample| samples.push(format!("{sample:?}")));
+        scanner.finish(|sample| samples.push(format!("{sample:?}")));
         samples
     };
     assert_eq!(read(bytes.len().max(1)), read(3));
@@ -314,24 +314,24 @@ fn a_kubelet_log(bytes: &[u8]) {
 
 fn yaml_of_any_kind(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let walk = Walk::new(Path::new("any.yaml"), &text);
+    let walk = YamlReader::new(Path::new("any.yaml"), &text);
     let root = yaml::parse(&walk);
     if let Some(root) = &root {
         within(root, text.split('\n').count(), 1);
     }
-    if let Err(problems) = walk.end(root) {
+    if let Err(problems) = walk.finish(root) {
         placed(&problems, &text);
     }
 }
 
 /// A value stands in the text, no deeper than is promised, and so does what it holds.
-fn within(node: &Node, lines: usize, depth: usize) {
+fn within(node: &YamlNode, lines: usize, depth: usize) {
     assert!(depth <= DEPTH_MAX, "{depth} deep");
-    assert!((1..=lines).contains(&node.place.line) && node.place.column >= 1, "{:?} of {lines}", node.place);
+    assert!((1..=lines).contains(&node.position.line) && node.position.column >= 1, "{:?} of {lines}", node.position);
     match &node.value {
-        Value::List(items) => items.iter().for_each(|item| within(item, lines, depth + 1)),
-        Value::Map(entries) => entries.iter().for_each(|entry| within(&entry.value, lines, depth + 1)),
-        Value::Nothing | Value::Text(_) => {}
+        YamlValue::List(items) => items.iter().for_each(|item| within(item, lines, depth + 1)),
+        YamlValue::Map(entries) => entries.iter().for_each(|entry| within(&entry.value, lines, depth + 1)),
+        YamlValue::Null | YamlValue::Scalar(_) => {}
     }
 }
 

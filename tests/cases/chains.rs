@@ -4,7 +4,7 @@
 //! supposed effect must never be.
 
 use defib_engine::diagnosis::map::{Link, link};
-use defib_engine::diagnosis::{self, Part, Rule};
+use defib_engine::diagnosis::{self, Component, Rule};
 
 use super::Made;
 
@@ -43,7 +43,7 @@ pub(super) fn made(apart: &str, cause_first: bool) -> Vec<Made> {
     let plants = || PLANTS.iter().filter_map(|(name, lines)| Some((diagnosis::rule(name)?, *lines)));
     let chain = |(cause, planted): (&Rule, &[&str]), (effect, shown): (&Rule, &[&str])| {
         // A machine that does not answer shows no other effect.
-        let shows = effect.class.hurts() && cause.part != effect.part && cause.part != Part::Machine;
+        let shows = effect.class.hurts() && cause.part != effect.part && cause.part != Component::Machine;
         let how = link(cause, effect).filter(|_| shows)?;
         // Without its part, nothing above it works, whichever was seen first.
         if !cause_first && how == Link::Always {

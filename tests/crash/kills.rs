@@ -12,7 +12,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use defib::clock::Boot;
+use defib::clock::BootTime;
 use defib::journal::{IntentRow, Journal, NewRecord, WriteBatch, records, restore};
 use defib_engine::record::{Order, Record};
 use defib_engine::time::UnixMs;
@@ -24,8 +24,8 @@ const KILLS: u64 = 12;
 /// The longest life of a child after its start, in microseconds: some tens of batches.
 const LIFE_US: u64 = 60_000;
 
-fn now() -> Boot {
-    Boot { id: "kills".to_owned(), up: Duration::from_secs(60) }
+fn now() -> BootTime {
+    BootTime { id: "kills".to_owned(), uptime: Duration::from_secs(60) }
 }
 
 /// One that is restarted for ever: checks what it finds, says so, and writes until it is killed.

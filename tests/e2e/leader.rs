@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib::awake::Instant;
+use defib::awake_time::AwakeInstant;
 use defib::client::etcd::Member;
 use defib::client::kept::Kept;
 use defib::client::tls::Files;
@@ -36,13 +36,13 @@ pub(crate) fn is_handed_over(stage: &Stage) {
         }
         let (leader, (heir, before)) = (leader.unwrap(), heir.unwrap());
 
-        leader.move_leader(before.member_id, Instant::now() + WITHIN).await.unwrap();
+        leader.move_leader(before.member_id, AwakeInstant::now() + WITHIN).await.unwrap();
         let after = status(heir).await;
         assert_eq!(after.leader, after.member_id, "it leads");
         assert!(after.term > before.term && after.index >= before.index, "by an election, and with everything");
         assert_eq!(status(leader).await.leader, after.member_id, "the other follows");
 
-        let again = leader.move_leader(before.member_id, Instant::now() + WITHIN).await.unwrap_err();
+        let again = leader.move_leader(before.member_id, AwakeInstant::now() + WITHIN).await.unwrap_err();
         assert!(again.to_string().contains("not leader"), "{again}");
         assert_eq!(status(heir).await.term, after.term, "nothing more happened");
     });

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use defib_engine::diagnosis::map::{self, EXCEPTIONS, Link, Need, PARTS, Reach};
+use defib_engine::diagnosis::map::{self, COMPONENTS, EXCEPTIONS, Link, Need, Reach};
 use defib_engine::diagnosis::{self, Rule};
 
 pub(crate) fn write(page: &mut String) {
@@ -12,7 +12,7 @@ pub(crate) fn write(page: &mut String) {
          from that. [How defib finds the root](../diagnosis.md#how-defib-finds-the-root) explains the words.\n\n\
          ## Parts\n\n| part | always needs | needs directly | needs to live | a node's fault counts for the cluster on | findings |\n|---|---|---|---|---|---|\n",
     );
-    for row in PARTS {
+    for row in COMPONENTS {
         let needs = [Need::Always, Need::Directly, Need::ToLive].map(|how| {
             let used = row.needs.iter().filter(|(need, _)| *need == how).flat_map(|(_, all)| *all);
             Vec::from_iter(used.map(|part| part.spec().name)).join(", ")

@@ -202,7 +202,7 @@ pub(crate) fn modules_say_why(sources: &[Source]) -> Vec<String> {
 /// Nothing is made with the umask's mode: `private` makes files and folders.
 pub(crate) fn modes_are_set(sources: &[Source]) -> Vec<String> {
     let others = sources.iter().filter(|source| source.of(&["src"]) && !source.is_test());
-    let others = others.filter(|source| !source.of(&["src/base/private"]));
+    let others = others.filter(|source| !source.of(&["src/base/private_files"]));
     let hit = |source: &Source| {
         let makes =
             |line: &str| ["create_dir", "fs::write(", "File::create"].into_iter().find(|name| line.contains(name));

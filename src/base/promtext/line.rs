@@ -1,26 +1,25 @@
-//! What follows a name on one line: labels, a value, and a time that nobody here needs.
+//! Parses what follows the name on a line: labels, a value, and an ignored timestamp.
 
 use std::borrow::Cow;
 
 /// One sample of one line.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Sample<'l> {
-    /// Its name, as it was asked for.
+pub struct PrometheusSample<'l> {
+    /// The metric name, as requested.
     pub name: &'l str,
-    /// Its value.
     pub value: f64,
-    /// What stands between the braces; empty without any.
+    /// The text between the braces; empty if there are none.
     labels: &'l str,
 }
 
-impl<'l> Sample<'l> {
-    /// The value of the label with this name. A copy is made only where it holds an escape.
+impl<'l> PrometheusSample<'l> {
+    /// Returns the value of the label `name`. Allocates only if the value contains an escape.
     #[must_use]
     pub fn label(&self, name: &str) -> Option<Cow<'l, str>> {
         let mut rest = self.labels;
-        while let Some((label, value, after)) = pair(rest) {
+        while let Some((label, value, after)) = next_label(rest) {
             if label == name {
-                return Some(unescaped(value));
+                return Some(unescape(value));
             }
             rest = after;
         }
@@ -28,49 +27,52 @@ impl<'l> Sample<'l> {
     }
 }
 
-/// Reads what follows a name; none where it is not what a line looks like.
-pub(super) fn read<'l>(name: &'l str, rest: &'l [u8]) -> Option<Sample<'l>> {
+/// Parses what follows a name; `None` if it is malformed.
+pub(super) fn parse_sample<'l>(name: &'l str, rest: &'l [u8]) -> Option<PrometheusSample<'l>> {
     let rest = std::str::from_utf8(rest).ok()?.trim_start_matches([' ', '\t']);
     let (labels, rest) = match rest.strip_prefix('{') {
         None => ("", rest),
-        Some(inside) => inside.split_at_checked(closing(inside)?).map(|(labels, rest)| (labels, &rest[1..]))?,
+        Some(inside) => {
+            inside.split_at_checked(find_closing_brace(inside)?).map(|(labels, rest)| (labels, &rest[1..]))?
+        }
     };
-    let mut words = rest.trim_end_matches('\r').split([' ', '\t']).filter(|word| !word.is_empty());
-    let value = words.next()?.parse().ok()?;
-    // A time in milliseconds may follow, and nothing else.
-    let timed = words.next().is_none_or(|time| time.parse::<i64>().is_ok());
-    (timed && words.next().is_none()).then_some(Sample { name, value, labels })
+    let mut fields = rest.trim_end_matches('\r').split([' ', '\t']).filter(|field| !field.is_empty());
+    let value = fields.next()?.parse().ok()?;
+    // Only a timestamp in milliseconds may follow.
+    let valid_timestamp = fields.next().is_none_or(|time| time.parse::<i64>().is_ok());
+    (valid_timestamp && fields.next().is_none()).then_some(PrometheusSample { name, value, labels })
 }
 
-/// Where the brace is that is not part of a label's value.
-fn closing(text: &str) -> Option<usize> {
+/// Returns the offset of the first closing brace outside a label value.
+fn find_closing_brace(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
-    let (mut at, mut quoted) = (0, false);
+    let (mut index, mut quoted) = (0, false);
     loop {
-        match *bytes.get(at)? {
-            b'\\' if quoted => at += 1,
+        match *bytes.get(index)? {
+            b'\\' if quoted => index += 1,
             b'"' => quoted = !quoted,
-            b'}' if !quoted => return Some(at),
+            b'}' if !quoted => return Some(index),
             _ => {}
         }
-        at += 1;
+        index += 1;
     }
 }
 
-/// The first label, its value as it is written, and what follows.
-fn pair(text: &str) -> Option<(&str, &str, &str)> {
+/// Returns the first label's name, its raw value, and the remaining text.
+fn next_label(text: &str) -> Option<(&str, &str, &str)> {
     let (name, rest) = text.trim_start_matches([' ', '\t', ',']).split_once('=')?;
     let inside = rest.trim_start_matches([' ', '\t']).strip_prefix('"')?;
     let bytes = inside.as_bytes();
-    let mut at = 0;
-    while *bytes.get(at)? != b'"' {
-        at += if bytes[at] == b'\\' { 2 } else { 1 };
+    let mut index = 0;
+    while *bytes.get(index)? != b'"' {
+        index += if bytes[index] == b'\\' { 2 } else { 1 };
     }
-    Some((name.trim_end_matches([' ', '\t']), inside.get(..at)?, inside.get(at + 1..)?))
+    Some((name.trim_end_matches([' ', '\t']), inside.get(..index)?, inside.get(index + 1..)?))
 }
 
-/// `\\`, `\"` and `\n` are what they stand for; any other escape stays as it is.
-fn unescaped(value: &str) -> Cow<'_, str> {
+/// Resolves `\\`, `\"` and `
+/// `; any other escape is left unchanged.
+fn unescape(value: &str) -> Cow<'_, str> {
     if !value.contains('\\') {
         return Cow::Borrowed(value);
     }

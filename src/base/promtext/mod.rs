@@ -1,117 +1,117 @@
-//! Prometheus text (format 0.0.4) in: only the samples that were asked for, from a stream of bytes.
+//! A streaming parser for the Prometheus text format 0.0.4 that extracts only the requested samples.
 //!
-//! A scrape of etcd is some thousands of lines, of which a probe needs a hundred. So lines are passed over whole unless
-//! they begin with a wanted name, and nothing is copied but a line that two chunks share. Promised: constant memory
-//! ([`LINE_BYTES_MAX`] and no more), no panic and no error whatever the bytes are: a line that is not understood is
-//! passed over. Left out: how many bytes are read at all (the client's bound), types and help texts, and what a sample
-//! means.
+//! A scrape of etcd has thousands of lines, of which a probe needs a hundred. So a line is skipped unless it begins
+//! with a requested name, and only a line that spans two chunks is copied. Uses constant memory (at most
+//! [`MAX_LINE_BYTES`]), and never panics or fails: a malformed line is skipped. Does not limit the total bytes read
+//! (the client does), parse types and help texts, or interpret samples.
 
 mod line;
 
 #[cfg(test)]
 mod tests;
 
-pub use line::Sample;
+pub use line::PrometheusSample;
 
-/// Longer lines are passed over; etcd's longest have some 300 bytes.
-pub const LINE_BYTES_MAX: usize = 4 * 1024;
+/// Longer lines are skipped; etcd's longest have about 300 bytes.
+pub const MAX_LINE_BYTES: usize = 4 * 1024;
 
-/// A scan under way, for as many chunks as come.
+/// The state of a scan across any number of chunks.
 #[derive(Debug)]
-pub struct Scanner<'w> {
-    wanted: Wanted<'w>,
-    /// The beginning of a line whose end has not come yet.
-    begun: Vec<u8>,
-    /// The line under way is too long, or is not wanted: it is passed over to its end.
-    skips: bool,
+pub struct MetricsScanner<'w> {
+    filter: MetricNameFilter<'w>,
+    /// The start of a line whose end has not arrived yet.
+    partial_line: Vec<u8>,
+    /// Whether the current line is skipped to its end, because it is too long or not requested.
+    skipping: bool,
 }
 
-impl<'w> Scanner<'w> {
-    /// A scan for the samples with these names. For a histogram those are `NAME_bucket`, `NAME_sum` and `NAME_count`.
+impl<'w> MetricsScanner<'w> {
+    /// Creates a scanner for the samples with these names. For a histogram those are `NAME_bucket`, `NAME_sum` and
+    /// `NAME_count`.
     #[must_use]
-    pub fn new(names: &[&'w str]) -> Scanner<'w> {
-        Scanner { wanted: Wanted::new(names), begun: Vec::new(), skips: false }
+    pub fn new(names: &[&'w str]) -> MetricsScanner<'w> {
+        MetricsScanner { filter: MetricNameFilter::new(names), partial_line: Vec::new(), skipping: false }
     }
 
-    /// Takes the next bytes, and hands every wanted sample that ends in them to `found`.
-    pub fn feed(&mut self, chunk: &[u8], mut found: impl FnMut(Sample<'_>)) {
+    /// Consumes the next chunk and passes every requested sample that ends in it to `on_sample`.
+    pub fn feed(&mut self, chunk: &[u8], mut on_sample: impl FnMut(PrometheusSample<'_>)) {
         let mut rest = chunk;
-        if self.skips || !self.begun.is_empty() {
-            let Some(end) = memchr::memchr(b'\n', rest) else { return self.keep(rest) };
-            self.keep(&rest[..end]);
-            self.end(&mut found);
+        if self.skipping || !self.partial_line.is_empty() {
+            let Some(end) = memchr::memchr(b'\n', rest) else { return self.buffer_partial(rest) };
+            self.buffer_partial(&rest[..end]);
+            self.finish(&mut on_sample);
             rest = &rest[end + 1..];
         }
         while let Some(end) = memchr::memchr(b'\n', rest) {
-            // Most lines are told by their first byte: `#`, or a letter with which nothing wanted begins.
-            if self.wanted.begins(rest[0]) {
-                self.line(&rest[..end], &mut found);
+            // Most lines are rejected by their first byte: `#`, or a letter with which no requested name begins.
+            if self.filter.matches_first_byte(rest[0]) {
+                self.scan_line(&rest[..end], &mut on_sample);
             }
             rest = &rest[end + 1..];
         }
-        self.keep(rest);
+        self.buffer_partial(rest);
     }
 
-    /// Takes the end of the stream: a last line needs no line feed.
-    pub fn end(&mut self, mut found: impl FnMut(Sample<'_>)) {
-        let begun = std::mem::take(&mut self.begun);
-        if !std::mem::take(&mut self.skips) {
-            self.line(&begun, &mut found);
+    /// Ends the stream. The last line needs no line feed.
+    pub fn finish(&mut self, mut on_sample: impl FnMut(PrometheusSample<'_>)) {
+        let partial_line = std::mem::take(&mut self.partial_line);
+        if !std::mem::take(&mut self.skipping) {
+            self.scan_line(&partial_line, &mut on_sample);
         }
-        // Its room serves the next line.
-        self.begun = begun;
-        self.begun.clear();
+        // Reuse the allocation for the next line.
+        self.partial_line = partial_line;
+        self.partial_line.clear();
     }
 
-    fn line(&self, line: &[u8], found: &mut impl FnMut(Sample<'_>)) {
-        if line.len() <= LINE_BYTES_MAX
-            && let Some((name, rest)) = self.wanted.find(line)
-            && let Some(sample) = line::read(name, rest)
+    fn scan_line(&self, scan_line: &[u8], on_sample: &mut impl FnMut(PrometheusSample<'_>)) {
+        if scan_line.len() <= MAX_LINE_BYTES
+            && let Some((name, rest)) = self.filter.find(scan_line)
+            && let Some(sample) = line::parse_sample(name, rest)
         {
-            found(sample);
+            on_sample(sample);
         }
     }
 
-    /// Keeps a part of a line, unless the line is to be passed over.
-    fn keep(&mut self, part: &[u8]) {
-        self.skips |= self.begun.len() + part.len() > LINE_BYTES_MAX;
-        if self.skips {
-            self.begun.clear();
+    /// Buffers part of a line, unless the line is being skipped.
+    fn buffer_partial(&mut self, part: &[u8]) {
+        self.skipping |= self.partial_line.len() + part.len() > MAX_LINE_BYTES;
+        if self.skipping {
+            self.partial_line.clear();
         } else {
-            self.begun.extend_from_slice(part);
+            self.partial_line.extend_from_slice(part);
         }
     }
 }
 
-/// The names that are looked for, in order, so that one is found by halving.
+/// The requested metric names, sorted for binary search.
 #[derive(Debug)]
-struct Wanted<'w> {
+struct MetricNameFilter<'w> {
     names: Vec<&'w str>,
-    /// With which bytes they begin.
-    first: [bool; 256],
+    /// Whether any name begins with each byte.
+    first_bytes: [bool; 256],
 }
 
-impl<'w> Wanted<'w> {
-    fn new(names: &[&'w str]) -> Wanted<'w> {
+impl<'w> MetricNameFilter<'w> {
+    fn new(names: &[&'w str]) -> MetricNameFilter<'w> {
         let mut names: Vec<_> = names.iter().copied().filter(|name| !name.is_empty()).collect();
         names.sort_unstable();
         names.dedup();
-        let mut first = [false; 256];
+        let mut first_bytes = [false; 256];
         for name in &names {
-            first[usize::from(name.as_bytes()[0])] = true;
+            first_bytes[usize::from(name.as_bytes()[0])] = true;
         }
-        Wanted { names, first }
+        MetricNameFilter { names, first_bytes }
     }
 
-    fn begins(&self, byte: u8) -> bool {
-        self.first[usize::from(byte)]
+    fn matches_first_byte(&self, byte: u8) -> bool {
+        self.first_bytes[usize::from(byte)]
     }
 
-    /// The wanted name that is this line's, and what follows it.
+    /// Returns the line's name, if it is requested, and the rest of the line.
     fn find<'l>(&self, line: &'l [u8]) -> Option<(&'w str, &'l [u8])> {
         let end = memchr::memchr3(b'{', b' ', b'\t', line)?;
         let (name, rest) = line.split_at(end);
-        let at = self.names.binary_search_by(|wanted| wanted.as_bytes().cmp(name)).ok()?;
-        Some((self.names[at], rest))
+        let index = self.names.binary_search_by(|candidate| candidate.as_bytes().cmp(name)).ok()?;
+        Some((self.names[index], rest))
     }
 }

@@ -1,4 +1,4 @@
-//! Lines as etcd writes them, cut anywhere; and lines as nobody should write them.
+//! Tests etcd's output split at any offset, and malformed lines.
 
 use proptest::prelude::*;
 
@@ -31,33 +31,33 @@ const NAMES: [&str; 6] = [
 /// Every sample as `name{le or To} value`.
 fn scan(names: &[&str], chunks: &[&[u8]]) -> Vec<String> {
     let mut found = Vec::new();
-    let mut note = |sample: Sample<'_>| {
+    let mut collect = |sample: PrometheusSample<'_>| {
         let label = sample.label("le").or_else(|| sample.label("To"));
         let label = label.map_or(String::new(), |label| format!("{{{label}}}"));
         found.push(format!("{}{label} {}", sample.name, sample.value));
     };
-    let mut scanner = Scanner::new(names);
+    let mut scanner = MetricsScanner::new(names);
     for chunk in chunks {
-        scanner.feed(chunk, &mut note);
-        assert!(scanner.begun.capacity() <= 2 * LINE_BYTES_MAX, "memory is constant");
+        scanner.feed(chunk, &mut collect);
+        assert!(scanner.partial_line.capacity() <= 2 * MAX_LINE_BYTES, "memory is constant");
     }
-    scanner.end(&mut note);
+    scanner.finish(&mut collect);
     found
 }
 
-fn one(line: &str) -> Option<(f64, Option<String>)> {
+fn parse_line(line: &str) -> Option<(f64, Option<String>)> {
     let mut found = None;
-    let mut scanner = Scanner::new(&["a"]);
+    let mut scanner = MetricsScanner::new(&["a"]);
     scanner.feed(line.as_bytes(), |_| {});
-    scanner.end(|sample| found = Some((sample.value, sample.label("l").map(std::borrow::Cow::into_owned))));
+    scanner.finish(|sample| found = Some((sample.value, sample.label("l").map(std::borrow::Cow::into_owned))));
     found
 }
 
 #[test]
-fn finds_what_was_asked_for_however_the_stream_is_cut() {
-    let whole = scan(&NAMES, &[TEXT.as_bytes()]);
+fn finds_requested_samples_for_any_chunk_size() {
+    let expected = scan(&NAMES, &[TEXT.as_bytes()]);
     assert_eq!(
-        whole,
+        expected,
         [
             "etcd_disk_wal_fsync_duration_seconds_bucket{0.001} 12",
             "etcd_disk_wal_fsync_duration_seconds_bucket{+Inf} 40",
@@ -71,7 +71,7 @@ fn finds_what_was_asked_for_however_the_stream_is_cut() {
     );
     for size in 1..TEXT.len() {
         let chunks: Vec<_> = TEXT.as_bytes().chunks(size).collect();
-        assert_eq!(scan(&NAMES, &chunks), whole, "in chunks of {size}");
+        assert_eq!(scan(&NAMES, &chunks), expected, "in chunks of {size}");
     }
     assert!(scan(&["etcd_server_has", "has_leader", "", "#"], &[TEXT.as_bytes()]).is_empty());
 }
@@ -79,18 +79,18 @@ fn finds_what_was_asked_for_however_the_stream_is_cut() {
 #[test]
 fn reads_values_labels_and_escapes() {
     let label = |text: &str| Some(text.to_owned());
-    assert_eq!(one("a 1"), Some((1.0, None)));
-    assert_eq!(one("a\t-1.5e-3\r"), Some((-0.0015, None)));
-    assert_eq!(one("a +Inf 7"), Some((f64::INFINITY, None)));
-    assert!(one("a NaN").unwrap().0.is_nan());
-    assert_eq!(one(r#"a{k="v",l="x"} 2"#), Some((2.0, label("x"))));
-    assert_eq!(one(r#"a { k = "}" , l = "\"}\\\n\t" , } 2"#), Some((2.0, label("\"}\\\n\\t"))));
-    assert_eq!(one(r#"a{kl="no"} 2"#), Some((2.0, None)));
-    assert_eq!(one(r#"a{l="é"} 2"#), Some((2.0, label("é"))));
+    assert_eq!(parse_line("a 1"), Some((1.0, None)));
+    assert_eq!(parse_line("a\t-1.5e-3\r"), Some((-0.0015, None)));
+    assert_eq!(parse_line("a +Inf 7"), Some((f64::INFINITY, None)));
+    assert!(parse_line("a NaN").unwrap().0.is_nan());
+    assert_eq!(parse_line(r#"a{k="v",l="x"} 2"#), Some((2.0, label("x"))));
+    assert_eq!(parse_line(r#"a { k = "}" , l = "\"}\\\n\t" , } 2"#), Some((2.0, label("\"}\\\n\\t"))));
+    assert_eq!(parse_line(r#"a{kl="no"} 2"#), Some((2.0, None)));
+    assert_eq!(parse_line(r#"a{l="é"} 2"#), Some((2.0, label("é"))));
 }
 
 #[test]
-fn what_is_no_line_is_passed_over() {
+fn skips_malformed_lines() {
     for bad in [
         "",
         "a",
@@ -110,21 +110,21 @@ fn what_is_no_line_is_passed_over() {
         "a 0x10",
         "a 1,5",
     ] {
-        assert_eq!(one(bad), None, "{bad:?}");
+        assert_eq!(parse_line(bad), None, "{bad:?}");
     }
-    // Labels that are none: the value counts, the label is not there.
-    assert_eq!(one("a{l} 1"), Some((1.0, None)));
-    assert_eq!(one("a{l=x} 1"), Some((1.0, None)));
+    // With malformed labels, the value is parsed and the label is absent.
+    assert_eq!(parse_line("a{l} 1"), Some((1.0, None)));
+    assert_eq!(parse_line("a{l=x} 1"), Some((1.0, None)));
     assert!(scan(&["a"], &[b"a{l=\"\xff\"} 1\n"]).is_empty());
 }
 
 #[test]
-fn a_line_without_end_takes_no_more_than_its_room() {
-    let long = [b"a{le=\"".as_slice(), &vec![b'x'; 10 * LINE_BYTES_MAX], b"\"} 1"].concat();
+fn overlong_line_uses_bounded_memory() {
+    let long = [b"a{le=\"".as_slice(), &vec![b'x'; 10 * MAX_LINE_BYTES], b"\"} 1"].concat();
     let mut stream = long.clone();
     stream.extend(b"\na 2\n");
     stream.extend(&long);
-    for size in [1_000, LINE_BYTES_MAX, 2 * LINE_BYTES_MAX, stream.len()] {
+    for size in [1_000, MAX_LINE_BYTES, 2 * MAX_LINE_BYTES, stream.len()] {
         let chunks: Vec<_> = stream.chunks(size).collect();
         assert_eq!(scan(&["a"], &chunks), ["a 2"], "in chunks of {size}");
     }
@@ -132,7 +132,7 @@ fn a_line_without_end_takes_no_more_than_its_room() {
 
 proptest! {
     #[test]
-    fn garbage_is_survived_and_cuts_do_not_matter(
+    fn garbage_gives_same_result_for_any_chunk_size(
         bytes in proptest::collection::vec(prop_oneof![
             any::<u8>(), Just(b'\n'), Just(b'{'), Just(b'}'), Just(b'"'), Just(b'\\'), Just(b'a'), Just(b'='), Just(b' '),
             Just(b'1'),

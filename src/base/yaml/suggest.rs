@@ -1,41 +1,42 @@
-//! "did you mean": the valid word that is nearest to the one in the file.
+//! "Did you mean" suggestions: the valid word nearest to the one in the file.
 
-/// Only so many characters of a word are compared.
-const CHARS_MAX: usize = 64;
+/// The maximum number of characters of a word that are compared.
+const MAX_CHARS: usize = 64;
 
-/// `did you mean "…"` for the most similar of `words`; none if more than a third of its letters differ.
+/// Returns `did you mean "…"` for the most similar of `candidates`; `None` if more than a third of its letters differ.
 #[must_use]
-pub fn suggestion<'w>(written: &str, words: impl IntoIterator<Item = &'w str>) -> Option<String> {
-    nearest(written, words).map(|word| format!("did you mean {word:?}"))
+pub fn did_you_mean<'w>(input: &str, candidates: impl IntoIterator<Item = &'w str>) -> Option<String> {
+    closest_match(input, candidates).map(|word| format!("did you mean {word:?}"))
 }
 
-/// The most similar of `words`; none if more than a third of its letters differ.
-pub(super) fn nearest<'w>(written: &str, words: impl IntoIterator<Item = &'w str>) -> Option<&'w str> {
-    let near = words
+/// Returns the most similar of `candidates`; `None` if more than a third of its letters differ.
+pub(super) fn closest_match<'w>(input: &str, candidates: impl IntoIterator<Item = &'w str>) -> Option<&'w str> {
+    let close = candidates
         .into_iter()
-        .map(|word| (distance(written, word), word))
+        .map(|word| (edit_distance(input, word), word))
         .filter(|&(distance, word)| distance <= (word.chars().count() / 3).max(1));
-    near.min().map(|(_, word)| word)
+    close.min().map(|(_, word)| word)
 }
 
-/// The same. If no word is similar: `otherwise` and all words.
+/// Like [`did_you_mean`], but if no word is similar, returns `list_prefix` followed by all words.
 #[must_use]
-pub fn choice(written: &str, words: &[&str], otherwise: &str) -> String {
-    suggestion(written, words.iter().copied()).unwrap_or_else(|| format!("{otherwise} {}", words.join(", ")))
+pub fn suggest_or_list(input: &str, candidates: &[&str], list_prefix: &str) -> String {
+    did_you_mean(input, candidates.iter().copied())
+        .unwrap_or_else(|| format!("{list_prefix} {}", candidates.join(", ")))
 }
 
-/// The same for a word that is not among `words`, as the end of a sentence.
+/// Like [`suggest_or_list`], phrased as the end of a sentence about a word that is not among `candidates`.
 #[must_use]
-pub fn not_one_of(written: &str, words: &[&str]) -> String {
-    match suggestion(written, words.iter().copied()) {
+pub fn unknown_value_message(input: &str, candidates: &[&str]) -> String {
+    match did_you_mean(input, candidates.iter().copied()) {
         Some(hint) => format!("does not exist; {hint}"),
-        None => format!("is not one of {}", words.join(", ")),
+        None => format!("is not one of {}", candidates.join(", ")),
     }
 }
 
 /// How many letters must be inserted, removed, replaced, or swapped with their neighbour.
-fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().take(CHARS_MAX).collect(), b.chars().take(CHARS_MAX).collect());
+fn edit_distance(a: &str, b: &str) -> usize {
+    let (a, b): (Vec<char>, Vec<char>) = (a.chars().take(MAX_CHARS).collect(), b.chars().take(MAX_CHARS).collect());
     let mut before: Vec<usize> = Vec::new();
     let mut above: Vec<usize> = (0..=b.len()).collect();
     for i in 1..=a.len() {
@@ -58,15 +59,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_nearest_word_is_offered() {
-        let words = ["name", "address", "listen", "playbooks"];
-        for (written, word) in [("adress", "address"), ("nmae", "name"), ("playbook", "playbooks")] {
-            assert_eq!(suggestion(written, words), Some(format!("did you mean {word:?}")));
+    fn suggests_closest_word() {
+        let candidates = ["name", "address", "listen", "playbooks"];
+        for (input, word) in [("adress", "address"), ("nmae", "name"), ("playbook", "playbooks")] {
+            assert_eq!(did_you_mean(input, candidates), Some(format!("did you mean {word:?}")));
         }
-        assert_eq!((suggestion("", words), suggestion("zebra", words)), (None, None));
-        assert_eq!(choice("nmae", &words, "there is"), "did you mean \"name\"");
-        assert_eq!(choice("zebra", &words, "there is"), "there is name, address, listen, playbooks");
-        assert_eq!(not_one_of("nmae", &words), "does not exist; did you mean \"name\"");
-        assert_eq!(not_one_of("zebra", &["name"]), "is not one of name");
+        assert_eq!((did_you_mean("", candidates), did_you_mean("zebra", candidates)), (None, None));
+        assert_eq!(suggest_or_list("nmae", &candidates, "there is"), "did you mean \"name\"");
+        assert_eq!(suggest_or_list("zebra", &candidates, "there is"), "there is name, address, listen, playbooks");
+        assert_eq!(unknown_value_message("nmae", &candidates), "does not exist; did you mean \"name\"");
+        assert_eq!(unknown_value_message("zebra", &["name"]), "is not one of name");
     }
 }

@@ -10,11 +10,11 @@ use std::time::SystemTime;
 
 use clap::Args;
 
-use super::super::{Exit, causes, error_line, out};
+use super::super::{Exit, error_line, format_error_chain, out};
 use crate::authority::{Authority, AuthorityError, Issued};
 use crate::client::credential::CredentialError;
 use crate::client::tls::Part;
-use crate::private;
+use crate::private_files;
 
 #[derive(Debug, Args)]
 pub(super) struct Issue {
@@ -119,14 +119,17 @@ fn issue(typed: &Issue) -> Result<Vec<String>, String> {
         _ => None,
     };
     let found = match &typed.from {
-        Some(file) => authorities::read(file).map_err(|problems| causes(&CredentialError::from(problems)))?,
+        Some(file) => {
+            authorities::read(file).map_err(|problems| format_error_chain(&CredentialError::from(problems)))?
+        }
         None => authorities::Authorities { kubernetes: pair(&typed.kubernetes), etcd: pair(&typed.etcd) },
     };
     let now = SystemTime::now();
     let mut made = Vec::new();
     for (purpose, authority) in [(&KUBERNETES, found.kubernetes), (&ETCD, found.etcd)] {
         let Some((certificate, key)) = authority else { continue };
-        let said = |error: AuthorityError| format!("no certificate for {}: {}", purpose.name, causes(&error));
+        let said =
+            |error: AuthorityError| format!("no certificate for {}: {}", purpose.name, format_error_chain(&error));
         let authority = Authority::read(certificate, key, now).map_err(said)?;
         if let Some(name) = authority.name().filter(|name| purpose.is_not_for(name)) {
             let what = purpose.name;
@@ -151,8 +154,9 @@ fn write(typed: &Issue, made: &[Made]) -> Result<(), String> {
     if !standing.is_empty() && !typed.force {
         return Err(format!("there already: {}; name another folder with --out, or say --force", standing.join(", ")));
     }
-    private::folder(&typed.out).map_err(|error| format!("cannot make the folder {}: {error}", typed.out.display()))?;
-    private::write_together(&files).map_err(|(file, error)| format!("cannot write {}: {error}", file.display()))
+    private_files::create_dir_all(&typed.out)
+        .map_err(|error| format!("cannot make the folder {}: {error}", typed.out.display()))?;
+    private_files::write_files(&files).map_err(|(file, error)| format!("cannot write {}: {error}", file.display()))
 }
 
 /// The new files, what each certificate may do, and how to use them.

@@ -9,7 +9,7 @@ use super::text::name;
 use super::{error_line, home};
 use crate::client::talos::Endpoint;
 use crate::kubeconfig;
-use crate::yaml::{self, Problems, Walk};
+use crate::yaml::{self, YamlErrors, YamlReader};
 
 /// A context of a kubeconfig.
 #[derive(Debug)]
@@ -59,38 +59,38 @@ pub(super) fn usual(cluster: &str) -> Option<Context> {
 }
 
 /// The context of `cluster`, or else the current context. Of several, a direct one is preferred, then the current one.
-pub(super) fn read(file: &Path, cluster: &str) -> Result<Context, Problems> {
-    let source = yaml::text(file, kubeconfig::BYTES_MAX)?;
-    let (walk, cluster) = (Walk::new(file, &source), name(cluster));
+pub(super) fn read(file: &Path, cluster: &str) -> Result<Context, YamlErrors> {
+    let source = yaml::read_text(file, kubeconfig::MAX_BYTES)?;
+    let (walk, cluster) = (YamlReader::new(file, &source), name(cluster));
     let found = yaml::parse(&walk).and_then(|root| {
         let rank = |candidate: &&str| {
             // The problems of a context that is not chosen are not reported.
-            let context = kubeconfig::context(&Walk::new(file, ""), &root, Some(candidate));
+            let context = kubeconfig::resolve_context(&YamlReader::new(file, ""), &root, Some(candidate));
             let is_direct = context.is_some_and(|context| server(&context).is_ok());
-            (!is_direct, root.text_of("current-context") != Some(candidate))
+            (!is_direct, root.get_str("current-context") != Some(candidate))
         };
         let matches = |(context, its_cluster): &(&str, Option<&str>)| {
             name(context) == cluster || its_cluster.is_some_and(|its_cluster| name(its_cluster) == cluster)
         };
-        let chosen = kubeconfig::contexts(&root).filter(matches).map(|(context, _)| context).min_by_key(rank);
-        let context = kubeconfig::context(&walk, &root, chosen)?;
+        let chosen = kubeconfig::list_contexts(&root).filter(matches).map(|(context, _)| context).min_by_key(rank);
+        let context = kubeconfig::resolve_context(&walk, &root, chosen)?;
         Some(Context { name: context.name.to_owned(), matches: chosen.is_some(), server: server(&context) })
     });
-    walk.end(found)
+    walk.finish(found)
 }
 
-fn server(context: &kubeconfig::Context<'_>) -> Result<Option<Endpoint>, Proxy> {
+fn server(context: &kubeconfig::KubeconfigContext<'_>) -> Result<Option<Endpoint>, Proxy> {
     let (_, cluster) = context.cluster;
-    let Some(url) = cluster.text_of("server") else { return Ok(None) };
+    let Some(url) = cluster.get_str("server") else { return Ok(None) };
     if url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/').contains('/') {
         return Err(Proxy::Path);
     }
-    if let Some(key) = ["proxy-url", "tls-server-name"].into_iter().find(|key| cluster.said(key).is_some()) {
+    if let Some(key) = ["proxy-url", "tls-server-name"].into_iter().find(|key| cluster.get(key).is_some()) {
         return Err(Proxy::Key(key));
     }
-    let has_any = |node: &yaml::Node, keys: &[&str]| keys.iter().any(|key| node.said(key).is_some());
+    let has_any = |node: &yaml::YamlNode, keys: &[&str]| keys.iter().any(|key| node.get(key).is_some());
     let has_ca = has_any(cluster, &["certificate-authority", "certificate-authority-data"]);
-    let is_unverified = cluster.text_of("insecure-skip-tls-verify").and_then(kubeconfig::flag) == Some(true);
+    let is_unverified = cluster.get_str("insecure-skip-tls-verify").and_then(kubeconfig::parse_bool) == Some(true);
     let has_token = context.user.is_some_and(|(_, user)| has_any(user, &["exec", "token", "tokenFile"]));
     if has_token && !has_ca && !is_unverified {
         return Err(Proxy::PublicCa);

@@ -14,7 +14,7 @@ use crate::cli::call::CallError;
 use crate::cli::{Exit, Output, sentence};
 use crate::journal::{Body, Outcome, Reader};
 use crate::report::line;
-use crate::wall;
+use crate::wall_clock;
 
 /// How many of the newest intents are searched for the run.
 const INTENTS_MAX: usize = 200;
@@ -84,7 +84,7 @@ impl Talk<'_> {
             return None;
         }
         if let Some(line) = line::of(&record.body) {
-            self.tell(&format!("{} {line}", wall::time(record.at_ms)));
+            self.tell(&format!("{} {line}", wall_clock::format_time(record.at_ms)));
         }
         let Body::Run(ended) = &record.body else { return None };
         let text = format!("{run}: {}", ended.text);

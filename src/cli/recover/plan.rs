@@ -10,7 +10,7 @@ use crate::api::{Level, LiftedBy, Named, Offer, State, aside, blockers, distance
 use crate::cli::Exit;
 use crate::report::blocked::by_cause;
 use crate::report::line;
-use crate::wall;
+use crate::wall_clock;
 
 /// What else a person must know about the daemon: why it does not act, and which proposals wait for an approval.
 pub(crate) fn notices(state: &State) -> Vec<String> {
@@ -28,12 +28,12 @@ pub(crate) fn notices(state: &State) -> Vec<String> {
         lines.push(format!("  ! DEFIB HAS STOPPED ACTING here. After {run} ({playbook} on {node}): {}", harm.text));
     }
     for pause in &state.pauses {
-        let until = pause.until_ms.map_or_else(|| "its file is gone".to_owned(), wall::date_time);
+        let until = pause.until_ms.map_or_else(|| "its file is gone".to_owned(), wall_clock::format_date_time);
         let way_out = if pause.kind == "command" { ". `defib resume` ends it" } else { "" };
         lines.push(format!("  PAUSED  by {} until {until}: {}{way_out}", pause.by, pause.reason));
     }
     if let Some(one) = &state.proposal {
-        let until = wall::date_time(one.until_ms);
+        let until = wall_clock::format_date_time(one.until_ms);
         lines.push(format!("  PROPOSED  {} on {} until {until}: `{}`", one.playbook, one.node, one.approved_by));
         if state.decisions.iter().any(|plan| plan.playbook == one.playbook && plan.unproven) {
             lines.push(UNPROVEN.to_owned());
@@ -42,7 +42,10 @@ pub(crate) fn notices(state: &State) -> Vec<String> {
     // While the first line says that the VIP fails, no other line may say that it works.
     let contradicts = state.vip_holder.is_some() && state.headline.state == Level::Outage;
     if state.route.direct && !contradicts {
-        let since = state.route.direct_since_ms.map_or(String::new(), |since| format!(", since {}", wall::time(since)));
+        let since = state
+            .route
+            .direct_since_ms
+            .map_or(String::new(), |since| format!(", since {}", wall_clock::format_time(since)));
         lines.push(match state.route.way() {
             _ if state.vip_holder.is_some() => "  route   the VIP works again".to_owned(),
             Some(way) => format!("  route   the API works at {way}, and not at the VIP{since}"),
@@ -210,7 +213,8 @@ pub(super) fn awaited(plan: &Offer) -> String {
 /// thread waits for the answer, so that everything else goes on. It ends with the program.
 pub(super) async fn ask(question: &str) -> String {
     let _ = rustix::termios::tcflush(std::io::stdin(), rustix::termios::QueueSelector::IFlush);
-    let _ = write!(std::io::stderr(), "{}", crate::shown::escaped(question)).and_then(|()| std::io::stderr().flush());
+    let _ = write!(std::io::stderr(), "{}", crate::sanitize::escape_invisible(question))
+        .and_then(|()| std::io::stderr().flush());
     let (heard, answer) = tokio::sync::oneshot::channel();
     let waiting = std::thread::Builder::new().name("question".to_owned()).spawn(move || {
         let mut answer = String::new();

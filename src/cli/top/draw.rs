@@ -12,7 +12,7 @@ use ratatui_core::text::Span;
 use super::watch::Sample;
 use crate::api::Level;
 use crate::report::wrap;
-use crate::shown::escaped;
+use crate::sanitize::escape_invisible;
 
 pub(super) type Line = ratatui_core::text::Line<'static>;
 
@@ -35,7 +35,7 @@ const DIGITS: [[&str; 11]; 3] = [
 
 /// Every text reaches the screen through here, escaped.
 pub(super) fn span(text: impl AsRef<str>, style: Style) -> Span<'static> {
-    Span::styled(escaped(text.as_ref()).replace(['\n', '\t'], " "), style)
+    Span::styled(escape_invisible(text.as_ref()).replace(['\n', '\t'], " "), style)
 }
 
 pub(super) fn line(text: impl AsRef<str>, style: Style) -> Line {
@@ -125,7 +125,7 @@ pub(super) fn prose(text: &str, style: Style, width: usize) -> Vec<Line> {
         }
         Line::from(spans)
     };
-    wrap(&escaped(text), 0, width.saturating_sub(2).max(1)).into_iter().map(&mut styled).collect()
+    wrap(&escape_invisible(text), 0, width.saturating_sub(2).max(1)).into_iter().map(&mut styled).collect()
 }
 
 /// The same behind a label.

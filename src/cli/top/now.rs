@@ -14,7 +14,7 @@ use super::watch::{Event, Watch};
 use crate::api::{Headline, Level, Limit, State};
 use crate::cli::recover::plan::notices;
 use crate::report::typed;
-use crate::wall;
+use crate::wall_clock;
 
 /// The cause and the steps keep at least so many rows. With fewer, everything scrolls together.
 const TEXT_MIN: usize = 6;
@@ -160,7 +160,10 @@ impl Scene<'_> {
 
 /// The time and the kind of an event.
 pub(super) fn stamp(event: &Event) -> Line {
-    joined([line(format!("{} ", wall::time(event.at_ms)), DIM), line(format!("{:<9} ", event.line.label), BOLD)])
+    joined([
+        line(format!("{} ", wall_clock::format_time(event.at_ms)), DIM),
+        line(format!("{:<9} ", event.line.label), BOLD),
+    ])
 }
 
 /// A duration of whole seconds.

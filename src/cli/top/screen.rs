@@ -12,7 +12,7 @@ use super::watch::{Event, Watch};
 use crate::api::{Level, State};
 use crate::cli::recover::plan::notices;
 use crate::report::{picture, typed};
-use crate::wall;
+use crate::wall_clock;
 
 /// On a smaller screen only the states are shown.
 const SMALLEST: (usize, usize) = (40, 10);
@@ -213,8 +213,10 @@ fn head(watch: &Watch, state: Option<&State>, now: Instant, width: usize) -> Lin
         let text = format!("{} {many} {}", level.sign(), level.title().to_lowercase());
         left.extend((many > 0).then(|| joined([line(" ", PLAIN), signed(&text), line(" ", PLAIN)])));
     }
-    let live =
-        [line(" ● ", colour(Level::Well)), line(format!("live {} ", wall::time(watch.time_ms(state, now))), DIM)];
+    let live = [
+        line(" ● ", colour(Level::Well)),
+        line(format!("live {} ", wall_clock::format_time(watch.time_ms(state, now))), DIM),
+    ];
     between(joined(left), joined(live), width)
 }
 

@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use defib_base::awake::{Instant, sleep_until, timeout_at};
+use defib_base::awake_time::{AwakeInstant, sleep_until, timeout_at};
 use defib_engine::observation::{Failure, Stage, Why};
 use http_body_util::LengthLimitError;
 use hyper_util::rt::TokioIo;
@@ -120,11 +120,11 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
         C: Future<Output = Result<Arc<ClientConfig>, Trouble>>,
     >(
         &self,
-        config: impl Fn(Instant) -> C,
+        config: impl Fn(AwakeInstant) -> C,
         deadline: Duration,
         question: impl Fn(Speaker) -> F,
     ) -> Result<T, Trouble> {
-        let until = Instant::now() + deadline;
+        let until = AwakeInstant::now() + deadline;
         self.held().take_if(|open| !open.age.is_current());
         let held = self.held().as_ref().map(|open| open.speaker.clone());
         if let Some(speaker) = held {
@@ -136,7 +136,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
         }
         let config = config(until).await?;
         let speaker = self.dialling.joined(until, |tell| {
-            let by = Instant::now() + DIALS_FOR;
+            let by = AwakeInstant::now() + DIALS_FOR;
             self.made(config, by, move |reached| drop(tell.send_replace(reached)))
         });
         let (speaker, line) = speaker.await?;
@@ -154,7 +154,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
     async fn unless_mute<T>(
         &self,
         answer: impl Future<Output = Result<T, Trouble>>,
-        until: Instant,
+        until: AwakeInstant,
         lead: Duration,
     ) -> Result<T, Trouble> {
         let mut dialled = None;
@@ -178,7 +178,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
     ///
     /// # Errors
     /// [`Trouble`]; then no request was sent.
-    pub async fn connect(&self, config: Arc<ClientConfig>, until: Instant) -> Result<Speaker, Trouble> {
+    pub async fn connect(&self, config: Arc<ClientConfig>, until: AwakeInstant) -> Result<Speaker, Trouble> {
         self.made(config, until, |_| ()).await.map(|(speaker, _)| speaker)
     }
 
@@ -186,7 +186,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
     fn made<C: Fn(Dial<(Speaker, Line)>) + Send + 'static>(
         &self,
         config: Arc<ClientConfig>,
-        until: Instant,
+        until: AwakeInstant,
         tell: C,
     ) -> impl Future<Output = Result<(Speaker, Line), Trouble>> + Send + use<Speaker, C> {
         let (address, speaker, open, line) =
@@ -210,7 +210,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
     ///
     /// # Errors
     /// [`Trouble`]; then no request was sent.
-    pub async fn apart(&self, config: &ClientConfig, until: Instant) -> Result<(Channel, Vec<u8>), Trouble> {
+    pub async fn apart(&self, config: &ClientConfig, until: AwakeInstant) -> Result<(Channel, Vec<u8>), Trouble> {
         dial(self.address, config, until, OnDisconnect::default().line(), |_: Dial<()>| ()).await
     }
 
@@ -220,7 +220,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
     /// [`Trouble`]; the request may have arrived.
     pub async fn answer<T>(
         &self,
-        until: Instant,
+        until: AwakeInstant,
         question: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Trouble> {
         let status = match timeout_at(until, question).await {
@@ -260,7 +260,7 @@ fn refused(trouble: Trouble, line: &Line) -> Trouble {
 async fn dial<Speaker>(
     address: SocketAddr,
     config: &ClientConfig,
-    until: Instant,
+    until: AwakeInstant,
     line: Line,
     tell: impl Fn(Dial<Speaker>),
 ) -> Result<(Channel, Vec<u8>), Trouble> {

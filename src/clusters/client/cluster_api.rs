@@ -11,7 +11,7 @@ mod tests;
 use std::net::IpAddr;
 use std::time::{self, Duration};
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ClusterApi, Failure, Why};
 use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
@@ -71,7 +71,7 @@ impl Management {
     /// # Errors
     /// [`Trouble`] with the management cluster.
     pub async fn marks(&self, node: (&str, IpAddr), closely: bool, deadline: Duration) -> Result<ClusterApi, Trouble> {
-        let until = Instant::now() + deadline;
+        let until = AwakeInstant::now() + deadline;
         let mut state = self.state.lock().await;
         let serves = if closely { SERVES_CLOSELY } else { SERVES };
         let last = match state.last.take().filter(|(at, _)| at.elapsed() < serves) {
@@ -86,7 +86,7 @@ impl Management {
         read.as_ref().map(|(cluster, machines)| objects::marks(cluster, machines, node, now)).map_err(Clone::clone)
     }
 
-    async fn read(&self, state: &mut State, until: Instant) -> Objects {
+    async fn read(&self, state: &mut State, until: AwakeInstant) -> Objects {
         let Management { namespace, name, .. } = self;
         for _ in VERSIONS {
             let folder = format!("/apis/cluster.x-k8s.io/{}/namespaces/{namespace}", VERSIONS[state.version]);
@@ -105,7 +105,7 @@ impl Management {
     }
 
     /// Asks over the kept connection. If the server has closed that, a new one replaces it.
-    async fn get(&self, state: &mut State, path: &str, until: Instant) -> Result<Answer, Trouble> {
+    async fn get(&self, state: &mut State, path: &str, until: AwakeInstant) -> Result<Answer, Trouble> {
         let access = self.credential.access(until).await?;
         if let Some(mut kept) = state.connection.take().filter(|kept| kept.serves(&access)) {
             match kept.get(path, until).await {

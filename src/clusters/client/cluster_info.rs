@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use rustls::SignatureScheme;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::sign::CertifiedKey;
@@ -33,7 +33,7 @@ impl ResolvesClientCert for NoClientCertificate {
 pub(super) async fn endpoint(
     apiserver: SocketAddr,
     access: Access,
-    until: Instant,
+    until: AwakeInstant,
 ) -> Result<Option<(String, u16)>, Trouble> {
     let mut tls = (*access.tls).clone();
     (tls.client_auth_cert_resolver, tls.resumption) = (Arc::new(NoClientCertificate), Resumption::disabled());

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use rustls::pki_types::UnixTime;
 
 use super::certificate::not_after;
@@ -12,7 +12,7 @@ use super::certificate::not_after;
 pub(super) struct ConnectionAge {
     /// When the first certificate of the server's chain expires.
     expires: Option<SystemTime>,
-    replace_at: Option<Instant>,
+    replace_at: Option<AwakeInstant>,
 }
 
 impl ConnectionAge {
@@ -20,14 +20,14 @@ impl ConnectionAge {
     pub(super) fn new(chain: &[impl AsRef<[u8]>], held_for_max: Option<Duration>) -> ConnectionAge {
         ConnectionAge {
             expires: chain.iter().filter_map(|certificate| not_after(certificate.as_ref())).min(),
-            replace_at: held_for_max.map(|duration| Instant::now() + duration),
+            replace_at: held_for_max.map(|duration| AwakeInstant::now() + duration),
         }
     }
 
     /// Whether the connection may still be used. It reads the clock by which rustls would judge a new handshake.
     pub(super) fn is_current(self) -> bool {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs());
-        self.expires.is_none_or(|expires| now <= expires) && self.replace_at.is_none_or(|at| Instant::now() < at)
+        self.expires.is_none_or(|expires| now <= expires) && self.replace_at.is_none_or(|at| AwakeInstant::now() < at)
     }
 }
 

@@ -8,8 +8,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_base::file::{self, Stamp};
-use defib_base::yaml::{Problem, Problems};
+use defib_base::file::{self, FileStamp};
+use defib_base::yaml::{YamlError, YamlErrors};
 use defib_config::{KubeconfigUser, Kubernetes, Talos};
 use rustls::ClientConfig;
 
@@ -40,9 +40,10 @@ pub enum CredentialError {
     Tls(#[from] TlsError),
 }
 
-impl From<Problems> for CredentialError {
-    fn from(problems: Problems) -> CredentialError {
-        let line = |problem: Problem| Problem { snippet: String::new(), ..problem }.to_string().trim_end().to_owned();
+impl From<YamlErrors> for CredentialError {
+    fn from(problems: YamlErrors) -> CredentialError {
+        let line =
+            |problem: YamlError| YamlError { snippet: String::new(), ..problem }.to_string().trim_end().to_owned();
         CredentialError::Content(problems.0.into_iter().map(line).collect::<Vec<_>>().join("; "))
     }
 }
@@ -59,7 +60,7 @@ pub struct Credential {
 }
 
 /// The result of a reading, and the stamp of the file at that time.
-type Made = (Stamp, Arc<Files>, Vec<String>);
+type Made = (FileStamp, Arc<Files>, Vec<String>);
 
 impl fmt::Debug for Credential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -108,7 +109,7 @@ impl Credential {
 
     fn files(&self) -> Result<Arc<Files>, CredentialError> {
         let stamp =
-            file::stamp(&self.file).map_err(|source| CredentialError::Read { file: self.file.clone(), source })?;
+            file::file_stamp(&self.file).map_err(|source| CredentialError::Read { file: self.file.clone(), source })?;
         let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((seen, files, _)) = made.as_ref()
             && *seen == stamp

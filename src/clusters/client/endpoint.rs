@@ -12,7 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_config::{Cluster, Vip, VipAddress};
 use defib_engine::observation::{Path, Why};
 use defib_engine::settings::VipProvider;
@@ -47,7 +47,7 @@ struct EndpointState {
     /// The configured port, or the one that the cluster publishes for its clients.
     port: u16,
     /// When to look that port up; `None`: never.
-    port_lookup_at: Option<Instant>,
+    port_lookup_at: Option<AwakeInstant>,
     /// The DNS name's newest addresses are several, or a node's.
     has_balancing_name: bool,
     /// Two connections at the same time have led to different API servers.
@@ -65,7 +65,7 @@ impl ControlPlaneEndpoint {
         let looks_up_port = vip.has_default_port && cluster.talos.is_none();
         let state = EndpointState {
             port: vip.port(),
-            port_lookup_at: looks_up_port.then(Instant::now),
+            port_lookup_at: looks_up_port.then(AwakeInstant::now),
             has_balancing_name: false,
             has_several_backends: false,
             certificate_sha256: String::new(),
@@ -100,7 +100,7 @@ impl ControlPlaneEndpoint {
     ///
     /// # Errors
     /// [`Trouble`]. Without a credential, a port that accepts the connection gives [`Why::NoCredential`].
-    pub async fn open(&self, until: Instant) -> Result<Connection, Trouble> {
+    pub async fn open(&self, until: AwakeInstant) -> Result<Connection, Trouble> {
         let addresses = self.addresses(until).await?;
         let Some(credential) = &self.credential else {
             dial_first(&addresses, until).await?;
@@ -109,7 +109,7 @@ impl ControlPlaneEndpoint {
         open_named(&self.vip.host(), &addresses, credential.access(until).await?, until).await
     }
 
-    async fn addresses(&self, until: Instant) -> Result<Vec<SocketAddr>, Trouble> {
+    async fn addresses(&self, until: AwakeInstant) -> Result<Vec<SocketAddr>, Trouble> {
         let mut addresses = match &self.vip.address {
             VipAddress::Socket(address) => vec![*address],
             VipAddress::Name(name, _) => {
@@ -127,8 +127,8 @@ impl ControlPlaneEndpoint {
 
     /// Resolves the name. If the configuration names no port, also asks the API servers which port their clients use:
     /// with HAProxy on the nodes, port 6443 of the VIP would bypass it.
-    pub async fn prepare(&self, until: Instant) {
-        let (now, addresses) = (Instant::now(), self.addresses(until).await);
+    pub async fn prepare(&self, until: AwakeInstant) {
+        let (now, addresses) = (AwakeInstant::now(), self.addresses(until).await);
         let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);
         let (true, Some(credential), Ok(addresses)) = (is_due, &self.credential, addresses) else { return };
         self.state().port_lookup_at = Some(now + PORT_LOOKUP_EVERY);
@@ -154,7 +154,7 @@ impl ControlPlaneEndpoint {
 
     /// Whether a second connection leads to another API server than `connection`. Connects only at the first probe,
     /// and if another API server answers than before.
-    pub async fn leads_elsewhere(&self, connection: &Connection, until: Instant) -> bool {
+    pub async fn leads_elsewhere(&self, connection: &Connection, until: AwakeInstant) -> bool {
         let sha256 = &connection.certificate.sha256;
         let has_changed = std::mem::replace(&mut self.state().certificate_sha256, sha256.clone()) != *sha256;
         if !has_changed || self.vip.provider.is_some() || self.path() != Path::Vip {

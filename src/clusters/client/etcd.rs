@@ -17,7 +17,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_engine::observation::{EtcdMember, EtcdMembers, EtcdStatus, Failure, Stage};
 use etcd_client::{Channel, Client, Error, GetOptions};
 use http_body_util::Limited;
@@ -214,7 +214,7 @@ impl Snapshot {
     /// # Errors
     /// [`Trouble`], also if no part comes within `deadline`.
     pub async fn part(&mut self, deadline: Duration) -> Result<Option<Vec<u8>>, Trouble> {
-        match awake::timeout(deadline, self.stream.message()).await {
+        match awake_time::timeout(deadline, self.stream.message()).await {
             Ok(Ok(part)) => Ok(part.map(|part| part.blob().to_vec())),
             Ok(Err(error)) => Err(of_status(&status_of(error))),
             Err(_) => Err(Failure::Timeout(Stage::Response).into()),

@@ -7,8 +7,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use defib_base::awake::{Instant, timeout_at};
-use defib_base::promtext::{Sample, Scanner};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
+use defib_base::promtext::{MetricsScanner, PrometheusSample};
 use defib_engine::observation::{Failure, Stage, Why};
 use http_body_util::{BodyExt, Full};
 use hyper::Response;
@@ -46,7 +46,12 @@ impl Exposition {
     /// # Errors
     /// [`Trouble`], also in the middle of an answer: then the caller must forget the samples so far. Every status but
     /// 200 is a failure; 401 and 403 are [`Why::Unauthorized`].
-    pub async fn scrape(&self, names: &[&str], until: Instant, found: impl FnMut(Sample<'_>)) -> Result<(), Trouble> {
+    pub async fn scrape(
+        &self,
+        names: &[&str],
+        until: AwakeInstant,
+        found: impl FnMut(PrometheusSample<'_>),
+    ) -> Result<(), Trouble> {
         let Some(credential) = &self.credential else {
             let stream = dial(self.address, until).await?;
             return self.ask(stream, names, until, found).await;
@@ -62,8 +67,8 @@ impl Exposition {
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         names: &[&str],
-        until: Instant,
-        found: impl FnMut(Sample<'_>),
+        until: AwakeInstant,
+        found: impl FnMut(PrometheusSample<'_>),
     ) -> Result<(), Trouble> {
         let request = hyper::Request::get("/metrics")
             .header(HOST, self.address.to_string())
@@ -85,11 +90,11 @@ impl Exposition {
 async fn scan(
     response: Response<Incoming>,
     names: &[&str],
-    mut found: impl FnMut(Sample<'_>),
+    mut found: impl FnMut(PrometheusSample<'_>),
 ) -> Result<(u16, Vec<u8>), Trouble> {
     let status = response.status().as_u16();
     let mut body = response.into_body();
-    let mut scanner = Scanner::new(names);
+    let mut scanner = MetricsScanner::new(names);
     let (mut bytes, mut said) = (0, Vec::new());
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| of_hyper(&error))?;
@@ -104,6 +109,6 @@ async fn scan(
             said.extend_from_slice(&chunk[..chunk.len().min(DETAIL_CHARS)]);
         }
     }
-    scanner.end(&mut found);
+    scanner.finish(&mut found);
     Ok((status, said))
 }

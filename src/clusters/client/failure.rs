@@ -7,7 +7,7 @@
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{Failure, Stage, Why};
 use tokio::net::TcpStream;
 
@@ -52,8 +52,8 @@ pub fn trouble_of_io(error: &Error, stage: Stage) -> Trouble {
 ///
 /// # Errors
 /// A failure of the stage [`Stage::Connect`], or a problem on defib's side.
-pub(crate) async fn dial(address: SocketAddr, until: Instant) -> Result<TcpStream, Trouble> {
-    let until = until.min(Instant::now() + CONNECT_WITHIN);
+pub(crate) async fn dial(address: SocketAddr, until: AwakeInstant) -> Result<TcpStream, Trouble> {
+    let until = until.min(AwakeInstant::now() + CONNECT_WITHIN);
     match timeout_at(until, TcpStream::connect(address)).await {
         Err(_) => Err(Failure::Timeout(Stage::Connect).into()),
         Ok(Err(error)) => Err(trouble_of_io(&error, Stage::Connect)),

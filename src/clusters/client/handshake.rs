@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{Failure, Stage};
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
@@ -23,7 +23,7 @@ const CHAIN_MAX: usize = 8;
 ///
 /// # Errors
 /// [`Trouble`], if the server shows no certificate.
-pub(crate) async fn shown_at(address: SocketAddr, until: Instant) -> Result<Vec<Vec<u8>>, Trouble> {
+pub(crate) async fn shown_at(address: SocketAddr, until: AwakeInstant) -> Result<Vec<Vec<u8>>, Trouble> {
     let noted = Arc::new(Mutex::new(Vec::new()));
     let notes = Arc::clone(&noted);
     // Accepts every certificate, and keeps it.

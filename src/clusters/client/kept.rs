@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use defib_base::awake::{self, timeout_at};
+use defib_base::awake_time::{self, timeout_at};
 use defib_engine::observation::Why;
 use hyper::header::HeaderValue;
 use rustls::ClientConfig;
@@ -129,7 +129,7 @@ impl Kept {
     ///
     /// # Errors
     /// As [`Kept::access`].
-    pub async fn client_config(&self, until: awake::Instant) -> Result<Arc<ClientConfig>, Trouble> {
+    pub async fn client_config(&self, until: awake_time::AwakeInstant) -> Result<Arc<ClientConfig>, Trouble> {
         Ok(self.access(until).await?.tls)
     }
 
@@ -137,7 +137,7 @@ impl Kept {
     ///
     /// # Errors
     /// [`Trouble::Unknown`]: the credential cannot be used, or the first reading did not end by `until`.
-    pub async fn access(&self, until: awake::Instant) -> Result<Access, Trouble> {
+    pub async fn access(&self, until: awake_time::AwakeInstant) -> Result<Access, Trouble> {
         let now = Instant::now();
         let (last, began) = {
             let state = self.state.borrow();
@@ -151,7 +151,7 @@ impl Kept {
             None => self.begin(now)?,
         };
         let rest = PATIENCE.saturating_sub(began.elapsed());
-        let patience = if last.is_some() { until.min(awake::Instant::now() + rest) } else { until };
+        let patience = if last.is_some() { until.min(awake_time::AwakeInstant::now() + rest) } else { until };
         match (self.ended(patience).await, last) {
             (Some(reading), _) | (None, Some(reading)) => reading.access,
             (None, None) => Err(Trouble::Unknown(Why::OwnSide(hangs(began)))),
@@ -159,7 +159,7 @@ impl Kept {
     }
 
     /// Reads the credential, and returns its state. A reading that does not end by `until` is a problem, too.
-    pub async fn look(&self, until: awake::Instant) -> Look {
+    pub async fn look(&self, until: awake_time::AwakeInstant) -> Look {
         let now = Instant::now();
         let began = self.state.borrow().reading;
         let began = match began.map_or_else(|| self.begin(now), Ok) {
@@ -205,7 +205,7 @@ impl Kept {
     }
 
     /// The result of the current reading. None if it does not end by `until`.
-    async fn ended(&self, until: awake::Instant) -> Option<Reading> {
+    async fn ended(&self, until: awake_time::AwakeInstant) -> Option<Reading> {
         let mut state = self.state.subscribe();
         let ended = timeout_at(until, state.wait_for(|state| state.reading.is_none())).await;
         ended.ok()?.ok()?.last.clone()
@@ -295,8 +295,8 @@ mod tests {
         Arc::new(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth())
     }
 
-    fn soon() -> awake::Instant {
-        awake::Instant::now() + Duration::from_millis(50)
+    fn soon() -> awake_time::AwakeInstant {
+        awake_time::AwakeInstant::now() + Duration::from_millis(50)
     }
 
     fn broken(text: &str) -> Trouble {
@@ -310,16 +310,16 @@ mod tests {
             let until = soon();
             let Err(Trouble::Unknown(Why::OwnSide(why))) = kept.client_config(until).await else { unreachable!() };
             assert!(why.contains("does not answer"), "{why}");
-            assert!(awake::Instant::now() >= until);
+            assert!(awake_time::AwakeInstant::now() >= until);
         }
         let look = kept.look(soon()).await;
         assert!(look.problem.unwrap().contains("does not answer"));
         assert_eq!(look.holds.not_after, None);
         answer.send(Ok(config())).unwrap();
-        kept.client_config(awake::Instant::now() + Duration::from_secs(10)).await.unwrap();
+        kept.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await.unwrap();
         // Only one thread reads, however many callers wait: a second answer is not used.
         drop(answer);
-        let look = kept.look(awake::Instant::now() + Duration::from_secs(10)).await;
+        let look = kept.look(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await;
         assert_eq!(look.problem.as_deref(), Some("gone; the one that was read before still serves"));
     }
 
@@ -328,10 +328,10 @@ mod tests {
         let (kept, answer) = disk();
         let first = config();
         answer.send(Ok(Arc::clone(&first))).unwrap();
-        kept.client_config(awake::Instant::now() + Duration::from_secs(10)).await.unwrap();
+        kept.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await.unwrap();
         // The disk no longer answers, and the deadline is far: callers get the earlier credential.
         for _ in 0..3 {
-            let again = kept.client_config(awake::Instant::now() + Duration::from_secs(600)).await.unwrap();
+            let again = kept.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(600)).await.unwrap();
             assert!(Arc::ptr_eq(&first, &again));
         }
         let look = kept.look(soon()).await;
@@ -352,7 +352,7 @@ mod tests {
     #[tokio::test]
     async fn what_changed_is_picked_up_and_trouble_is_read_again_soon() {
         let (kept, answer) = disk();
-        let late = || awake::Instant::now() + Duration::from_secs(10);
+        let late = || awake_time::AwakeInstant::now() + Duration::from_secs(10);
         answer.send(Err(broken("half rotated"))).unwrap();
         assert_eq!(kept.client_config(late()).await.unwrap_err(), broken("half rotated"));
         let mended = config();

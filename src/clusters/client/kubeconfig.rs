@@ -7,8 +7,8 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_base::kubeconfig::{BYTES_MAX, Context, context, flag};
-use defib_base::yaml::{self, Node, Value, Walk};
+use defib_base::kubeconfig::{KubeconfigContext, MAX_BYTES, parse_bool, resolve_context};
+use defib_base::yaml::{self, YamlNode, YamlReader, YamlValue};
 use rustls::pki_types::ServerName;
 
 use super::credential::{CredentialError, Given};
@@ -54,17 +54,17 @@ pub(super) fn with_server(file: &Path, wanted: Option<&str>) -> Result<Given, Cr
     read(file, wanted, server)
 }
 
-fn server(walk: &Walk<'_>, context: &Context<'_>) -> Option<Vec<String>> {
-    let (name, cluster) = (yaml::quoted(context.cluster.0), context.cluster.1);
-    if let Some((key, node)) = DETOURS.iter().find_map(|key| Some((key, cluster.said(key)?))) {
-        walk.problem(node.place, format!("defib does not support {key}: give the cluster {name} its direct server"));
+fn server(walk: &YamlReader<'_>, context: &KubeconfigContext<'_>) -> Option<Vec<String>> {
+    let (name, cluster) = (yaml::quote_value(context.cluster.0), context.cluster.1);
+    if let Some((key, node)) = DETOURS.iter().find_map(|key| Some((key, cluster.get(key)?))) {
+        walk.error(node.position, format!("defib does not support {key}: give the cluster {name} its direct server"));
         return None;
     }
-    let node = cluster.said("server");
+    let node = cluster.get("server");
     let url = node.and_then(|node| walk.text(node, "server")).filter(|url| Server::of(url).is_some());
     if url.is_none() {
         let text = format!("the cluster {name} needs a server of the form https://HOST:PORT, without a path");
-        walk.problem(node.unwrap_or(cluster).place, text);
+        walk.error(node.unwrap_or(cluster).position, text);
     }
     Some(vec![url?.to_owned()])
 }
@@ -72,58 +72,58 @@ fn server(walk: &Walk<'_>, context: &Context<'_>) -> Option<Vec<String>> {
 fn read(
     file: &Path,
     wanted: Option<&str>,
-    endpoints: fn(&Walk<'_>, &Context<'_>) -> Option<Vec<String>>,
+    endpoints: fn(&YamlReader<'_>, &KubeconfigContext<'_>) -> Option<Vec<String>>,
 ) -> Result<Given, CredentialError> {
-    let source = yaml::text(file, BYTES_MAX)?;
-    let walk = Walk::new(file, &source);
+    let source = yaml::read_text(file, MAX_BYTES)?;
+    let walk = YamlReader::new(file, &source);
     let parts = yaml::parse(&walk).and_then(|root| {
-        let context = context(&walk, &root, wanted)?;
+        let context = resolve_context(&walk, &root, wanted)?;
         let (ca, own) = (authority(&walk, file, &context), own(&walk, file, &context));
         let endpoints = endpoints(&walk, &context);
         let (certificate, key) = own?;
         Some(([ca?, certificate, key], endpoints?))
     });
-    let (parts, endpoints) = walk.end(parts)?;
+    let (parts, endpoints) = walk.finish(parts)?;
     Ok((Files::of(parts), endpoints))
 }
 
 /// The CAs that must have signed the API servers' certificates.
-fn authority(walk: &Walk<'_>, file: &Path, context: &Context<'_>) -> Option<Part> {
+fn authority(walk: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'_>) -> Option<Part> {
     let (name, cluster) = context.cluster;
     if let Some(found) = part(walk, file, cluster, "certificate-authority") {
         return found;
     }
-    let unchecked = cluster.said("insecure-skip-tls-verify").is_some_and(|node| match &node.value {
-        Value::Text(text) => flag(text) == Some(true),
+    let unchecked = cluster.get("insecure-skip-tls-verify").is_some_and(|node| match &node.value {
+        YamlValue::Scalar(text) => parse_bool(text) == Some(true),
         _ => false,
     });
     let why = if unchecked { "trusts whoever answers (insecure-skip-tls-verify)" } else { "names no authority" };
     let text = format!(
         "the cluster {} {why}, and defib asks only whom it can check: add certificate-authority",
-        yaml::quoted(name)
+        yaml::quote_value(name)
     );
-    walk.problem(cluster.place, text);
+    walk.error(cluster.position, text);
     None
 }
 
 /// Our certificate and its key.
-fn own(walk: &Walk<'_>, file: &Path, context: &Context<'_>) -> Option<(Part, Part)> {
+fn own(walk: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'_>) -> Option<(Part, Part)> {
     let way_out = "defib asks with a client certificate: defib credentials issue makes one";
     let Some((name, user)) = context.user else {
-        let text = format!("the context {} has no user; {way_out}", yaml::quoted(context.name));
-        walk.problem(context.binding.place, text);
+        let text = format!("the context {} has no user; {way_out}", yaml::quote_value(context.name));
+        walk.error(context.fields.position, text);
         return None;
     };
     let (certificate, key) = (part(walk, file, user, "client-certificate"), part(walk, file, user, "client-key"));
     match (certificate, key) {
         (Some(certificate), Some(key)) => Some((certificate?, key?)),
         _ => {
-            let name = yaml::quoted(name);
-            let text = match OTHERS.iter().find(|other| user.said(other).is_some()) {
+            let name = yaml::quote_value(name);
+            let text = match OTHERS.iter().find(|other| user.get(other).is_some()) {
                 Some(other) => format!("the user {name} logs in by {other}; {way_out}"),
                 None => format!("the user {name} lacks client-certificate or client-key; {way_out}"),
             };
-            walk.problem(user.place, text);
+            walk.error(user.position, text);
             None
         }
     }
@@ -131,18 +131,18 @@ fn own(walk: &Walk<'_>, file: &Path, context: &Context<'_>) -> Option<(Part, Par
 
 /// The value of `KEY-data`, or else the file that `KEY` names, relative to the kubeconfig's own folder. The outer None:
 /// neither key is there. The inner None: it cannot be read.
-fn part(walk: &Walk<'_>, file: &Path, map: &Node, key: &str) -> Option<Option<Part>> {
+fn part(walk: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -> Option<Option<Part>> {
     let data = format!("{key}-data");
-    if let Some(node) = map.said(&data) {
+    if let Some(node) = map.get(&data) {
         let text = walk.text(node, &data);
         let packed: Option<String> = text.map(|text| text.split_whitespace().collect());
         let bytes = packed.and_then(|packed| STANDARD.decode(packed).ok());
         if bytes.is_none() {
-            walk.problem(node.place, format!("{data} is not base64"));
+            walk.error(node.position, format!("{data} is not base64"));
         }
         return Some(bytes.map(|bytes| Part::Text(file.to_owned(), bytes)));
     }
-    let node = map.said(key)?;
+    let node = map.get(key)?;
     let folder = file.parent().unwrap_or(Path::new(""));
     Some(walk.text(node, key).map(|named| Part::File(folder.join(named))))
 }

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake::{Instant, sleep_until, timeout_at};
+use defib_base::awake_time::{AwakeInstant, sleep_until, timeout_at};
 use defib_engine::observation::{Failure, Stage, Why};
 use defib_engine::time::UnixMs;
 use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
@@ -130,7 +130,7 @@ impl Kubernetes {
     ///
     /// # Errors
     /// [`Trouble`]: how the server failed, or why its state is unknown. 401 and 403 are [`Why::Unauthorized`].
-    pub async fn get(&self, path: &str, until: Instant) -> Result<Answer, Trouble> {
+    pub async fn get(&self, path: &str, until: AwakeInstant) -> Result<Answer, Trouble> {
         let access = self.credential.access(until).await?;
         let held = self.held().take().filter(|held| held.serves(&access));
         let mut connection = match held {
@@ -154,7 +154,7 @@ impl Kubernetes {
     ///
     /// # Errors
     /// As [`Kubernetes::get`].
-    pub async fn open(&self, until: Instant) -> Result<Connection, Trouble> {
+    pub async fn open(&self, until: AwakeInstant) -> Result<Connection, Trouble> {
         let access = self.credential.access(until).await?;
         open(self.address, access, until, OnDisconnect::default().line()).await
     }
@@ -165,7 +165,12 @@ impl Kubernetes {
     ///
     /// # Errors
     /// As [`Kubernetes::get`].
-    pub async fn get_over(&self, kept: &mut Option<Connection>, path: &str, until: Instant) -> Result<Answer, Trouble> {
+    pub async fn get_over(
+        &self,
+        kept: &mut Option<Connection>,
+        path: &str,
+        until: AwakeInstant,
+    ) -> Result<Answer, Trouble> {
         if let Some(mut connection) = kept.take().filter(Connection::is_open) {
             match self.unless_silent(connection.get(path, until), until).await {
                 Err(Trouble::Failed(Failure::Reset)) => {}
@@ -189,11 +194,11 @@ impl Kubernetes {
     async fn unless_silent(
         &self,
         answer: impl Future<Output = Result<Answer, Trouble>>,
-        until: Instant,
+        until: AwakeInstant,
     ) -> Result<Answer, Trouble> {
         let mut trouble = None;
         let beside = async {
-            let lead = BESIDE_MAX.min(until.saturating_duration_since(Instant::now()) * 2 / 3);
+            let lead = BESIDE_MAX.min(until.saturating_duration_since(AwakeInstant::now()) * 2 / 3);
             sleep_until(until.checked_sub(lead).unwrap_or(until)).await;
             trouble = dial(self.address, until).await.err();
             pending::<Infallible>().await
@@ -238,8 +243,8 @@ impl Drop for Connection {
     }
 }
 
-async fn open(address: SocketAddr, access: Access, until: Instant, line: Line) -> Result<Connection, Trouble> {
-    let began = Instant::now();
+async fn open(address: SocketAddr, access: Access, until: AwakeInstant, line: Line) -> Result<Connection, Trouble> {
+    let began = AwakeInstant::now();
     let stream = dial(address, until).await?;
     greet(stream, (ServerName::from(address.ip()), address.to_string()), access, (began, until), line).await
 }
@@ -252,9 +257,9 @@ pub(super) async fn open_named(
     host: &str,
     addresses: &[SocketAddr],
     access: Access,
-    until: Instant,
+    until: AwakeInstant,
 ) -> Result<Connection, Trouble> {
-    let began = Instant::now();
+    let began = AwakeInstant::now();
     let name = ServerName::try_from(host.to_owned()).map_err(Trouble::own_side)?;
     let stream = named::dial_first(addresses, until).await?;
     let address = stream.peer_addr().map_err(|error| of_io(&error, Stage::Connect))?;
@@ -270,14 +275,14 @@ async fn greet(
     stream: TcpStream,
     (name, host): (ServerName<'static>, String),
     access: Access,
-    (began, until): (Instant, Instant),
+    (began, until): (AwakeInstant, AwakeInstant),
     line: Line,
 ) -> Result<Connection, Trouble> {
-    let connected = Instant::now();
+    let connected = AwakeInstant::now();
     let shake = TlsConnector::from(Arc::clone(&access.tls)).connect(name, stream);
     let mut begun = connected;
-    let stream = turn::taken(until, shake, || begun = Instant::now()).await?;
-    let agreed = Instant::now();
+    let stream = turn::taken(until, shake, || begun = AwakeInstant::now()).await?;
+    let agreed = AwakeInstant::now();
     let age = ConnectionAge::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(HELD_FOR_MAX));
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| Shown::of(leaf));
     let (sender, connection) = Builder::new()
@@ -331,12 +336,17 @@ impl Connection {
     ///
     /// # Errors
     /// As [`Kubernetes::get`], except that any status is an answer.
-    pub async fn get(&mut self, path: &str, until: Instant) -> Result<Answer, Trouble> {
+    pub async fn get(&mut self, path: &str, until: AwakeInstant) -> Result<Answer, Trouble> {
         self.get_as(path, "*/*", until).await
     }
 
     /// The same in this format.
-    pub(super) async fn get_as(&mut self, path: &str, accept: &'static str, until: Instant) -> Result<Answer, Trouble> {
+    pub(super) async fn get_as(
+        &mut self,
+        path: &str,
+        accept: &'static str,
+        until: AwakeInstant,
+    ) -> Result<Answer, Trouble> {
         let mut request = hyper::Request::get(path)
             .header(HOST, self.host.clone())
             .header(USER_AGENT, HeaderValue::from_static(concat!("defib/", env!("CARGO_PKG_VERSION"))))

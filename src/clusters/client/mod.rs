@@ -84,5 +84,5 @@ impl From<Trouble> for Seen {
 /// cursor. It has no backticks either, which mark defib's own commands.
 pub fn detail(text: &str) -> String {
     let tame = |c: char| if c.is_control() { ' ' } else { c };
-    defib_base::shown::without_backticks(&text.trim().chars().take(DETAIL_CHARS).map(tame).collect::<String>())
+    defib_base::sanitize::replace_backticks(&text.trim().chars().take(DETAIL_CHARS).map(tame).collect::<String>())
 }

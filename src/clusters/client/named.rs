@@ -5,7 +5,7 @@ use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{Failure, Why};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
@@ -39,7 +39,7 @@ pub async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, Error> 
 ///
 /// # Errors
 /// [`Trouble`] with the address that failed last.
-pub async fn dial_first(addresses: &[SocketAddr], until: Instant) -> Result<TcpStream, Trouble> {
+pub async fn dial_first(addresses: &[SocketAddr], until: AwakeInstant) -> Result<TcpStream, Trouble> {
     if let [address] = addresses {
         return dial(*address, until).await;
     }
@@ -48,7 +48,8 @@ pub async fn dial_first(addresses: &[SocketAddr], until: Instant) -> Result<TcpS
         if let Some(address) = untried.next() {
             attempts.spawn(dial(*address, until));
         }
-        let next_at = if untried.len() == 0 { until + NEXT_ADDRESS_AFTER } else { Instant::now() + NEXT_ADDRESS_AFTER };
+        let next_at =
+            if untried.len() == 0 { until + NEXT_ADDRESS_AFTER } else { AwakeInstant::now() + NEXT_ADDRESS_AFTER };
         match timeout_at(next_at, attempts.join_next()).await {
             Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
             Ok(Some(Ok(Err(trouble)))) => last = trouble,
@@ -69,16 +70,16 @@ type LookupResult = Result<Vec<SocketAddr>, Trouble>;
 struct Lookups {
     running: Option<JoinHandle<Result<Vec<SocketAddr>, Error>>>,
     /// The newest result, and until when it is used.
-    newest: Option<(LookupResult, Instant)>,
+    newest: Option<(LookupResult, AwakeInstant)>,
 }
 
 impl CachedName {
     /// The addresses of `name`, with port 0. A failed lookup counts as defib's own failure: the clients of the cluster
     /// may use another resolver.
-    pub(super) async fn addresses(&self, name: &str, until: Instant) -> LookupResult {
+    pub(super) async fn addresses(&self, name: &str, until: AwakeInstant) -> LookupResult {
         let failed = |why: &dyn Display| Trouble::Unknown(Why::OwnSide(format!("{name} cannot be resolved: {why}")));
         let Lookups { running, newest } = &mut *self.0.lock().await;
-        if let Some((result, _)) = newest.as_ref().filter(|(_, valid_until)| Instant::now() < *valid_until) {
+        if let Some((result, _)) = newest.as_ref().filter(|(_, valid_until)| AwakeInstant::now() < *valid_until) {
             return result.clone();
         }
         let owned_name = name.to_owned();
@@ -90,7 +91,7 @@ impl CachedName {
         };
         let result = joined.map_err(|error| failed(&error)).and_then(|found| found.map_err(|error| failed(&error)));
         let valid_for = if result.is_ok() { CACHED_FOR } else { FAILURE_CACHED_FOR };
-        (*running, *newest) = (None, Some((result.clone(), Instant::now() + valid_for)));
+        (*running, *newest) = (None, Some((result.clone(), AwakeInstant::now() + valid_for)));
         result
     }
 }

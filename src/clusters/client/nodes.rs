@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::Failure;
 use serde::Deserialize;
 use serde_json::Value;
@@ -65,7 +65,7 @@ impl Kubernetes {
     ///
     /// # Errors
     /// [`Trouble`]; `Unauthorized` if defib lacks the role.
-    pub async fn nodes(&self, until: Instant) -> Result<Vec<Listed>, Trouble> {
+    pub async fn nodes(&self, until: AwakeInstant) -> Result<Vec<Listed>, Trouble> {
         let answer = self.open(until).await?.reading(BYTES_MAX).get_as(PATH, TABLE, until).await?.authorized()?;
         if answer.status != 200 {
             return Err(answer.into_failure().into());

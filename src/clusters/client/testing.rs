@@ -108,7 +108,7 @@ pub(crate) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Writes a file and gives its path.
 pub(crate) fn written(folder: &Path, name: &str, text: &str) -> PathBuf {
     let file = folder.join(name);
-    defib_base::private::write(&file, text).unwrap();
+    defib_base::private_files::write_atomic(&file, text).unwrap();
     file
 }
 

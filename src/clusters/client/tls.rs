@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use defib_base::pem::{self, Block, PemError};
+use defib_base::pem::{self, PemBlock, PemError};
 use defib_config::Credential;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WantsClientCert, WebPkiServerVerifier};
@@ -144,7 +144,7 @@ struct Made {
 
 /// Modification time and length of each file; none for a part in memory. When one of them differs, all files are read
 /// again.
-type Stamps = [Option<defib_base::file::Stamp>; 3];
+type Stamps = [Option<defib_base::file::FileStamp>; 3];
 
 /// A certificate and its key, such as those of a CA, which signs others.
 ///
@@ -222,11 +222,11 @@ fn verified_by(
 /// Our certificate, moved before any others in its file, and its key.
 fn pair(
     chain: Vec<CertificateDer<'static>>,
-    blocks: Vec<Block>,
+    blocks: Vec<PemBlock>,
     certificate: &Part,
     key: &Part,
 ) -> Result<CertifiedKey, TlsError> {
-    let (certificate, key, holds) = (certificate.place().clone(), key.place().clone(), pem::labels(&blocks));
+    let (certificate, key, holds) = (certificate.place().clone(), key.place().clone(), pem::join_labels(&blocks));
     identity::pair(chain, blocks).map_err(|misfit| match misfit {
         Misfit::NoKey => TlsError::Without { file: key, what: "private key", holds },
         Misfit::Encrypted => TlsError::Encrypted(key),

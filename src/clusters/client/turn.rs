@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use defib_base::awake::{Instant, timeout, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout, timeout_at};
 use defib_engine::observation::{Failure, Stage};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -32,7 +32,7 @@ pub(crate) struct NoTurn;
 /// # Errors
 /// [`Trouble`]. It is a problem on our side if no place was free by `until`.
 pub(crate) async fn taken(
-    until: Instant,
+    until: AwakeInstant,
     mut handshake: Connect<TcpStream>,
     begins: impl FnOnce(),
 ) -> Result<TlsStream<TcpStream>, Trouble> {

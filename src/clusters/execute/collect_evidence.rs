@@ -6,7 +6,7 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use defib_base::private;
+use defib_base::private_files;
 use defib_engine::event::Step;
 use defib_engine::observation::Container;
 use defib_engine::record::Outcome;
@@ -38,7 +38,9 @@ pub(super) async fn run(talos: &Talos, step: &Step, folder: &Path) -> Outcome {
     let file = super::kept(folder, step, "txt");
     let kept = file.clone();
     let folder = folder.to_owned();
-    let write = move || private::folder(&folder).and_then(|()| private::write(&file, &text).map(drop));
+    let write = move || {
+        private_files::create_dir_all(&folder).and_then(|()| private_files::write_atomic(&file, &text).map(drop))
+    };
     match tokio::task::spawn_blocking(write).await {
         Ok(Ok(())) => Outcome::Done(format!("kept in {}", kept.display())),
         Ok(Err(error)) => Outcome::Failed(format!("cannot keep {}: {error}", kept.display())),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_engine::observation::Failure;
 use defib_engine::record::Outcome;
 use defib_engine::time::Human;
@@ -58,7 +58,7 @@ pub(super) async fn of_parts(
     parts: impl AsyncFnOnce(&mut Vec<String>) -> Result<(), Stopped>,
 ) -> Outcome {
     let mut done = Vec::new();
-    let ended = awake::timeout(deadline, parts(&mut done)).await;
+    let ended = awake_time::timeout(deadline, parts(&mut done)).await;
     let so_far = if done.is_empty() { "nothing was changed".to_owned() } else { done.join(", ") };
     match ended {
         Ok(Ok(())) => Outcome::Done(so_far),

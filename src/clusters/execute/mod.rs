@@ -78,7 +78,7 @@ impl Executor {
     /// How the step ended. An error if it was not started.
     async fn attempt(&self, step: &Step) -> Result<Outcome, Outcome> {
         let late = self.clock.tick() >= step.start_before();
-        let send_before = self.clock.instant(step.start_before());
+        let send_before = self.clock.to_instant(step.start_before());
         let talos = || {
             let talos = self.clients.talos(step.cluster(), step.node());
             talos.ok_or_else(|| Outcome::Failed(format!("no Talos API is configured for {}", step.node())))

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake::{self, Instant};
+use defib_base::awake_time::{self, AwakeInstant};
 use defib_engine::observation::EtcdStatus;
 use defib_engine::record::Outcome;
 use defib_engine::time::Human;
@@ -19,7 +19,7 @@ use crate::client::etcd::Member;
 const ASK_WITHIN: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(members: &[(String, Arc<Member>)], from: &str, to: &str, deadline: Duration) -> Outcome {
-    let until = Instant::now() + deadline;
+    let until = AwakeInstant::now() + deadline;
     let member = |name: &str| {
         let found = members.iter().find(|(own, _)| own == name).map(|(_, member)| member);
         found
@@ -38,7 +38,7 @@ pub(super) async fn run(members: &[(String, Arc<Member>)], from: &str, to: &str,
             Err(trouble) => ended(from, to, &trouble),
         })
     };
-    match awake::timeout(deadline, moved()).await {
+    match awake_time::timeout(deadline, moved()).await {
         Ok(ended) => ended.unwrap_or_else(|not_begun| not_begun),
         Err(_) => Outcome::Unknown(format!("not done within {}", Human(deadline))),
     }

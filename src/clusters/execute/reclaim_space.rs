@@ -13,8 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake::Instant;
-use defib_base::private;
+use defib_base::awake_time::AwakeInstant;
+use defib_base::private_files;
 use defib_engine::event::Step;
 use defib_engine::observation::EtcdStatus;
 use defib_engine::record::Outcome;
@@ -32,7 +32,7 @@ const MIB: u64 = 1024 * 1024;
 type Named = (String, Arc<Member>);
 
 pub(super) async fn run(members: &[Named], step: &Step, folder: &Path, deadline: Duration) -> Outcome {
-    let until = Instant::now() + deadline;
+    let until = AwakeInstant::now() + deadline;
     ending::of_parts(deadline, async |done| reclaim(members, step, folder, until, done).await).await
 }
 
@@ -40,7 +40,7 @@ async fn reclaim(
     members: &[Named],
     step: &Step,
     folder: &Path,
-    until: Instant,
+    until: AwakeInstant,
     done: &mut Vec<String>,
 ) -> Result<(), Stopped> {
     let before = statuses(members).await.map_err(Stopped::Ended)?;
@@ -49,7 +49,7 @@ async fn reclaim(
         .and_then(|at| members.get(at))
         .ok_or_else(|| Stopped::Ended("no member can give a snapshot".to_owned()))?;
     let file = super::kept(folder, step, "db");
-    private::folder(folder).map_err(|error| Stopped::Ended(format!("{}: {error}", folder.display())))?;
+    private_files::create_dir_all(folder).map_err(|error| Stopped::Ended(format!("{}: {error}", folder.display())))?;
     snapshot::save(member, &file).await.map_err(|error| Stopped::Ended(error.to_string()))?;
     done.push(format!("a snapshot of {name} is kept in {}", file.display()));
 

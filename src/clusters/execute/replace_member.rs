@@ -16,8 +16,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake::Instant;
-use defib_base::private;
+use defib_base::awake_time::AwakeInstant;
+use defib_base::private_files;
 use defib_engine::event::Step;
 use defib_engine::observation::EtcdStatus;
 use defib_engine::record::Outcome;
@@ -57,7 +57,7 @@ struct Known {
 }
 
 pub(super) async fn run(members: &[Named], talos: &Talos, step: &Step, folder: &Path, deadline: Duration) -> Outcome {
-    let until = Instant::now() + deadline;
+    let until = AwakeInstant::now() + deadline;
     ending::of_parts(deadline, async |done| replace(members, talos, step, folder, until, done).await).await
 }
 
@@ -66,11 +66,11 @@ async fn replace(
     talos: &Talos,
     step: &Step,
     folder: &Path,
-    until: Instant,
+    until: AwakeInstant,
     done: &mut Vec<String>,
 ) -> Result<(), Stopped> {
     let patient = step.node().as_str();
-    if !talos.roles(Instant::now() + ASK_WITHIN).await.iter().any(|role| role == ROLE) {
+    if !talos.roles(AwakeInstant::now() + ASK_WITHIN).await.iter().any(|role| role == ROLE) {
         return Err(Stopped::Ended(format!("Talos erases a machine for {ROLE} alone, which our credential is not")));
     }
     let unknown = |error| Stopped::Ended(format!("where {patient} keeps etcd's data is not known: {error}"));
@@ -83,7 +83,7 @@ async fn replace(
         differs(&known.others, patient, own).await.map_err(Stopped::Ended)?;
     }
     let file = super::kept(folder, step, "db");
-    private::folder(folder).map_err(|error| Stopped::Ended(format!("{}: {error}", folder.display())))?;
+    private_files::create_dir_all(folder).map_err(|error| Stopped::Ended(format!("{}: {error}", folder.display())))?;
     snapshot::save(other, &file).await.map_err(|error| Stopped::Ended(error.to_string()))?;
     done.push(format!("a snapshot of {name} is kept in {}", file.display()));
 
@@ -103,7 +103,7 @@ async fn replace(
         done.push(format!("CORRUPT of {id:x} disarmed"));
     }
     led(&known.others, until).await.map_err(Stopped::Ended)?;
-    let left = until.saturating_duration_since(Instant::now());
+    let left = until.saturating_duration_since(AwakeInstant::now());
     let actor = talos.erase(disk, tokio::time::Instant::now() + left, ERASE_WITHIN.min(left)).await?;
     done.push(format!("Talos of {patient} erases and reboots{}", by(&actor)));
     Ok(())
@@ -223,7 +223,7 @@ fn compared(theirs: &[StoreHash], its: StoreHash) -> Result<bool, String> {
 }
 
 /// Waits until the others have a leader among them, because the removed member may have been the leader.
-async fn led(others: &[Named], until: Instant) -> Result<(), String> {
+async fn led(others: &[Named], until: AwakeInstant) -> Result<(), String> {
     loop {
         let mut leaders = Vec::new();
         let mut own = Vec::new();
@@ -237,7 +237,7 @@ async fn led(others: &[Named], until: Instant) -> Result<(), String> {
         if leaders.len() == others.len() && own.contains(&first) && leaders.iter().all(|leader| *leader == first) {
             return Ok(());
         }
-        if Instant::now() + BETWEEN >= until {
+        if AwakeInstant::now() + BETWEEN >= until {
             return Err("the others found no leader".to_owned());
         }
         tokio::time::sleep(BETWEEN).await;

@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_config as config;
 use defib_engine::action::{VmAt, VmDeed};
 use defib_engine::observation::{Facts, HypervisorHost, ProbeKind, Seen, VirtualMachine, WorkerVm};
@@ -35,7 +35,7 @@ pub trait Driver: Debug + Send + Sync {
         name: &'a str,
         uuid: Option<&'a str>,
         closely: bool,
-        until: Instant,
+        until: AwakeInstant,
     ) -> Answer<'a, Option<WorkerVm>>;
 
     /// Forgets which machines are the nodes of this cluster.
@@ -48,10 +48,10 @@ pub trait Driver: Debug + Send + Sync {
 /// The machine of one node. In a look, `closely` says that a decision waits for it, so no earlier answer will do.
 pub trait Machine: Debug + Send + Sync {
     /// Its state.
-    fn look(&self, closely: bool, until: Instant) -> Answer<'_, Result<VirtualMachine, Trouble>>;
+    fn look(&self, closely: bool, until: AwakeInstant) -> Answer<'_, Result<VirtualMachine, Trouble>>;
 
     /// The state of its host.
-    fn look_at_host(&self, closely: bool, until: Instant) -> Answer<'_, Result<HypervisorHost, Trouble>>;
+    fn look_at_host(&self, closely: bool, until: AwakeInstant) -> Answer<'_, Result<HypervisorHost, Trouble>>;
 
     /// Sends an order at most once. If no answer comes, the outcome is unknown.
     fn order<'a>(&'a self, order: Order<'a>) -> Answer<'a, Outcome>;
@@ -93,7 +93,7 @@ pub fn driver(configured: &config::Hypervisor) -> Arc<dyn Driver> {
 
 /// Answers one of the hypervisor's kinds of probe.
 pub async fn poll(machine: &dyn Machine, kind: ProbeKind, closely: bool, deadline: Duration) -> Seen {
-    let until = Instant::now() + deadline;
+    let until = AwakeInstant::now() + deadline;
     let answer = match kind {
         ProbeKind::HypervisorHost => {
             machine.look_at_host(closely, until).await.map(Box::new).map(Facts::HypervisorHost)

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -20,20 +20,20 @@ pub(super) type Candidate = (usize, SocketAddr);
 /// Connects to the first of these that accepts, in their order as far as they are quick. `failed` is called for each
 /// that did not. The remaining attempts are cancelled.
 pub(super) async fn dial(candidates: &[Candidate], mut failed: impl FnMut(usize)) -> Option<(usize, TcpStream)> {
-    let until = Instant::now() + WITHIN;
+    let until = AwakeInstant::now() + WITHIN;
     let mut waiting = candidates.iter().copied();
     let mut attempts = JoinSet::new();
     loop {
         if let Some((number, address)) = waiting.next() {
             attempts.spawn(async move { (number, TcpStream::connect(address).await) });
         }
-        let patience = if waiting.len() == 0 { until } else { until.min(Instant::now() + NEXT_AFTER) };
+        let patience = if waiting.len() == 0 { until } else { until.min(AwakeInstant::now() + NEXT_AFTER) };
         match timeout_at(patience, attempts.join_next()).await {
             Ok(Some(Ok((number, Ok(stream))))) => return Some((number, stream)),
             Ok(Some(Ok((number, Err(_))))) => failed(number),
             Ok(Some(Err(_))) => {}
             Ok(None) => return None,
-            Err(_) if Instant::now() >= until => return None,
+            Err(_) if AwakeInstant::now() >= until => return None,
             Err(_) => {}
         }
     }

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use defib_base::listener::bound;
-use defib_base::nets::{Kind, Net};
+use defib_base::listener::bind_with_retry;
+use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::{Cluster, Node};
 use defib_engine::observation::NodeName;
 use defib_engine::route::Route;
@@ -153,13 +153,13 @@ async fn accept(line: &Arc<Line>, routes: &watch::Receiver<Route>) {
 }
 
 async fn listen(line: &Line) -> TcpListener {
-    let net = Net::new(Kind::Lifeline, &line.cluster);
+    let net = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, &line.cluster);
     let failed = |error: std::io::Error| {
         net.report(Some(format!("it cannot listen on {}: {error}", line.listen)));
         line.figures.listening(false);
         tracing::error!(cluster = line.cluster, listen = %line.listen, %error, "the lifeline cannot listen");
     };
-    let listener = bound(line.listen, failed).await;
+    let listener = bind_with_retry(line.listen, failed).await;
     if !line.listen.ip().is_loopback() {
         tracing::warn!(
             cluster = line.cluster, listen = %line.listen,

@@ -7,7 +7,7 @@ use std::fmt::{self, Write};
 use std::net::IpAddr;
 use std::time::UNIX_EPOCH;
 
-use defib_base::{shown, wall};
+use defib_base::{sanitize, wall_clock};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -143,7 +143,7 @@ impl Line {
 /// `2026-12-22T10:13:19Z kubelet warn: Failed to ensure lease exists`, with defib's remarks in brackets after the time.
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ", wall::date_time(self.at_ms))?;
+        write!(f, "{} ", wall_clock::format_date_time(self.at_ms))?;
         if self.dropped > 0 {
             write!(f, "[defib dropped {} before this line] ", self.dropped)?;
         }
@@ -151,7 +151,7 @@ impl fmt::Display for Line {
             write!(f, "[from the VIP] ")?;
         }
         if let Some(written_ms) = self.written_ms.filter(|ms| ms.abs_diff(self.at_ms) > DIFFERS_MS) {
-            write!(f, "[written {}] ", wall::date_time(written_ms))?;
+            write!(f, "[written {}] ", wall_clock::format_date_time(written_ms))?;
         }
         write!(f, "{} {}: {}", self.service, self.level, self.text)
     }
@@ -172,7 +172,7 @@ fn tame(mut rest: &str, bytes_max: usize) -> String {
             break;
         }
         // Writing to a string cannot fail.
-        let _ = shown::write(&mut text, if matches!(letter, '\n' | '\t') { ' ' } else { letter });
+        let _ = sanitize::write_escaped(&mut text, if matches!(letter, '\n' | '\t') { ' ' } else { letter });
         rest = &rest[letter.len_utf8()..];
     }
     text

@@ -109,8 +109,8 @@ impl Folder {
 
     /// Creates a folder below this one. A journal's folder that somebody removed stays removed: the daemon must notice.
     fn make(&self, below: &Path) -> io::Result<()> {
-        defib_base::private::folder_of(&self.0).metadata()?;
-        defib_base::private::folder(below)
+        defib_base::private_files::parent_dir(&self.0).metadata()?;
+        defib_base::private_files::create_dir_all(below)
     }
 }
 

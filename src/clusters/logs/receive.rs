@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use defib_base::clock::Clock;
-use defib_base::nets::{Kind, Net};
-use defib_base::private;
+use defib_base::private_files;
+use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::Logs;
 use defib_engine::time::Tick;
 use socket2::{SockRef, TcpKeepalive};
@@ -79,7 +79,7 @@ pub struct Receiver {
     folder: Folder,
     senders: Senders,
     clock: Clock,
-    net: Net,
+    net: SubsystemHealthReporter,
     state: Mutex<State>,
 }
 
@@ -127,7 +127,7 @@ impl Receiver {
     #[must_use]
     pub fn new(logs: Logs, folder: Folder, senders: Senders, clock: Clock) -> Receiver {
         let Logs { listen, bytes_max } = logs;
-        let net = Net::new(Kind::Logs, &listen.to_string());
+        let net = SubsystemHealthReporter::new(SubsystemKind::Logs, &listen.to_string());
         let connections_max = CONNECTIONS_MAX;
         Receiver { listen, bytes_max, connections_max, folder, senders, clock, net, state: Mutex::default() }
     }
@@ -191,7 +191,7 @@ impl Receiver {
         if !state.failed && (state.mark.is_none() || !path.exists()) {
             self.folder.make(self.folder.as_ref())?;
             present(std::fs::remove_file(&path))?;
-            let mark = private::create(&path)?;
+            let mark = private_files::create_new(&path)?;
             // A reader holds it only for a moment.
             mark.lock()?;
             state.mark = Some(mark);

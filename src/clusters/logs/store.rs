@@ -158,7 +158,7 @@ pub(super) fn append(folder: &Folder, file: &Path, bytes: &[u8]) -> io::Result<u
     let open = || OpenOptions::new().append(true).create(true).mode(0o600).open(file);
     let mut file = match present(open())? {
         Some(file) => file,
-        None => folder.make(defib_base::private::folder_of(file)).and_then(|()| open())?,
+        None => folder.make(defib_base::private_files::parent_dir(file)).and_then(|()| open())?,
     };
     file.write_all(bytes)?;
     Ok(file.metadata()?.len())

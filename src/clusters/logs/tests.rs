@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use defib_base::clock::Clock;
-use defib_base::nets;
+use defib_base::subsystem_health;
 use defib_config::Logs;
 use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
@@ -117,7 +117,7 @@ impl Stage {
     }
 
     fn complaint(&self) -> Option<String> {
-        nets::of("prod").broken.into_iter().find(|net| net.contains(&format!("{} ", self.listen)))
+        subsystem_health::failures_for("prod").broken.into_iter().find(|net| net.contains(&format!("{} ", self.listen)))
     }
 }
 

@@ -16,7 +16,7 @@ mod report;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use defib_base::shown::without_backticks;
+use defib_base::sanitize::replace_backticks;
 use defib_engine::observation::{Container, KernelLog, OomKill, OomReport};
 
 use self::report::Report;
@@ -214,7 +214,7 @@ fn folder(path: &str) -> Option<String> {
 
 /// The name of a process or a cgroup, which any workload can choose.
 fn name(text: &str) -> String {
-    without_backticks(text).chars().take(NAME_MAX).collect()
+    replace_backticks(text).chars().take(NAME_MAX).collect()
 }
 
 #[cfg(test)]

@@ -262,7 +262,7 @@ async fn ask(observer: Arc<Observer>, manner: Manner, target: Target, kind: Prob
     let mut said = String::new();
     for _ in 0..TRIES {
         // A deadline counts only the time in which defib runs. On a busy machine the real time is longer.
-        let began = Instant::now();
+        let began = AwakeInstant::now();
         let seen = observer.probe(&target, kind).await.seen;
         let took = began.elapsed();
         said = format!("{manner:?} {}: {seen:?} after {took:?}", kind.name());

@@ -35,9 +35,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake::{self, Instant};
+use defib_base::awake_time::{self, AwakeInstant};
 use defib_base::clock::Clock;
-use defib_base::nets;
+use defib_base::subsystem_health;
 use defib_config::Cluster;
 use defib_engine::observation::{
     Facts, Failure, Needs, Observation, Path, ProbeKind, ProbeSpec, Seen, SpeaksFor, Stage, Target, Why,
@@ -220,14 +220,14 @@ impl Observer {
         };
         let mut starting = probe.turn.lock().await;
         let sent = self.clock.tick();
-        let asked = Instant::now();
+        let asked = AwakeInstant::now();
         let deadlines = match (&probe.client, kind) {
             (Client::Talos(_), ProbeKind::EtcdReadLinearizable) => Deadlines::only(poll::talos::READ_WITHIN),
             // If a QEMU hangs, its host reports that after 3 s, even if earlier answers were faster.
             (Client::Hypervisor(_), kind) => Deadlines::only(kind.deadline()),
             _ => probe.patience().deadlines(kind),
         };
-        let seen = awake::timeout(deadlines.whole + GRACE, probe.client.ask(kind, deadlines, closely)).await;
+        let seen = awake_time::timeout(deadlines.whole + GRACE, probe.client.ask(kind, deadlines, closely)).await;
         let seen = seen.unwrap_or(Seen::Unhealthy(Failure::Timeout(Stage::Response)));
         let took = asked.elapsed();
         probe.learn(&seen, took);
@@ -342,7 +342,7 @@ impl Client {
             Client::Own(own) => poll::credentials::poll(own, kind, deadline).await,
             Client::Snapshots(snapshots) => poll::snapshots::poll(snapshots, kind, deadline).await,
             Client::Logs(received) => poll::logs::poll(received, kind, deadline).await,
-            Client::SafetyNets(cluster) => Seen::Healthy(Facts::SafetyNets(nets::of(cluster))),
+            Client::SafetyNets(cluster) => Seen::Healthy(Facts::SafetyNets(subsystem_health::failures_for(cluster))),
             Client::Canary(address) => poll::canary::poll(address, kind, deadline).await,
             Client::Certificates(servers) => poll::certificates::poll(servers, kind, deadline).await,
             Client::Hypervisor(machine) => hypervisor::poll(machine.as_ref(), kind, closely, deadline).await,

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_engine::event::Event;
 use defib_engine::observation::{Facts, Observation, Path, ProbeKind, Seen, Target, apiserver_runs_alone};
 use defib_engine::schedule::Schedule;
@@ -29,12 +29,12 @@ use super::Observer;
 /// Observes until the other side of `wishes` or of `out` is gone.
 pub async fn run(observer: Arc<Observer>, wishes: mpsc::Receiver<(Target, ProbeKind)>, out: mpsc::Sender<Event>) {
     let mut pulse = JoinSet::new();
-    pulse.spawn(awake::pulse());
+    pulse.spawn(awake_time::run_heartbeat());
     beside(observer, wishes, out, 0).await;
 }
 
-/// The same for one of several observers on a thread that runs [`awake::pulse`]. `ahead`: the number of probes that the
-/// others begin at the same time. Their first rounds come first.
+/// The same for one of several observers on a thread that runs [`awake_time::run_heartbeat`]. `ahead`: the number of
+/// probes that the others begin at the same time. Their first rounds come first.
 pub async fn beside(
     observer: Arc<Observer>,
     mut wishes: mpsc::Receiver<(Target, ProbeKind)>,
@@ -58,7 +58,7 @@ pub async fn beside(
         let in_turn = !start.is_empty();
         if start.is_empty() {
             let next = round.schedule.next_due();
-            let wake = next.map(|due| Instant::from_std(clock.instant(due)));
+            let wake = next.map(|due| Instant::from_std(clock.to_instant(due)));
             let due = async {
                 match wake {
                     Some(wake) => tokio::time::sleep_until(wake).await,

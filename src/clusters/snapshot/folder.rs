@@ -74,7 +74,7 @@ impl SnapshotFolder {
     /// # Errors
     /// What the disk says.
     pub fn next(&self, now: UnixMs) -> io::Result<PathBuf> {
-        defib_base::private::folder(&self.schedule.folder)?;
+        defib_base::private_files::create_dir_all(&self.schedule.folder)?;
         for cut_off in self.files()?.iter().filter(|file| !file.whole) {
             std::fs::remove_file(&cut_off.path)?;
         }

@@ -1,6 +1,6 @@
 //! Valid hypervisors, and the mistakes that people make with them.
 
-use defib_base::yaml::Problems;
+use defib_base::yaml::YamlErrors;
 
 use super::*;
 use crate::{Config, Draft};
@@ -19,14 +19,14 @@ fn text(proxmox: &str, cluster: &str) -> String {
 const GOOD: &str =
     "endpoints: [https://pve1.example], token-id: defib@pve!watch, token-secret-file: secret, ca-file: ca.pem";
 
-fn read(text: &str) -> Result<Config, Problems> {
+fn read(text: &str) -> Result<Config, YamlErrors> {
     Draft::new(Path::new("/etc/defib/defib.yaml"), text).end()
 }
 
 /// Every problem as `line:column: text`.
 fn problems(text: &str) -> Vec<String> {
-    let Problems(problems) = read(text).unwrap_err();
-    problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.text)).collect()
+    let YamlErrors(problems) = read(text).unwrap_err();
+    problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.message)).collect()
 }
 
 #[test]

@@ -16,7 +16,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use defib_base::yaml::{self, Place, Problem, Problems};
+use defib_base::yaml::{self, SourcePosition, YamlError, YamlErrors};
 use defib_engine::action::ActionClass;
 use defib_engine::finding::{Class, Layer};
 use defib_engine::playbook::Playbook;
@@ -78,9 +78,9 @@ pub struct Sheet {
     /// Its file. The file of a shipped playbook is named `shipped/NAME.yaml`, and is embedded in the program.
     pub file: PathBuf,
     /// The place of its `when`.
-    finding: Place,
+    finding: SourcePosition,
     /// The place of its `on-failure`.
-    on_failure: Place,
+    on_failure: SourcePosition,
 }
 
 impl Sheet {
@@ -105,7 +105,7 @@ fn is_shipped(playbook: &Playbook) -> bool {
 ///
 /// # Errors
 /// Everything that is wrong in every file, and between them: at most 64 files of 256 KiB each.
-pub fn load(shipped: &[(&str, &str)], folder: Option<&Path>) -> Result<Vec<Playbook>, Problems> {
+pub fn load(shipped: &[(&str, &str)], folder: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
     let files = folder.map_or_else(|| Ok(Vec::new()), files)?;
     Ok(sheets(shipped, false, &files)?.into_iter().map(|sheet| sheet.playbook).collect())
 }
@@ -115,7 +115,7 @@ pub fn load(shipped: &[(&str, &str)], folder: Option<&Path>) -> Result<Vec<Playb
 ///
 /// # Errors
 /// As [`load`].
-pub fn load_recorded(recorded: &[(&str, &str)], folder: Option<&Path>) -> Result<Vec<Playbook>, Problems> {
+pub fn load_recorded(recorded: &[(&str, &str)], folder: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
     let files = folder.map_or_else(|| Ok(Vec::new()), files)?;
     Ok(sheets(recorded, true, &files)?.into_iter().map(|sheet| sheet.playbook).collect())
 }
@@ -124,7 +124,7 @@ pub fn load_recorded(recorded: &[(&str, &str)], folder: Option<&Path>) -> Result
 ///
 /// # Errors
 /// As [`load`].
-pub fn load_sheets(shipped: &[(&str, &str)], places: &[&Path]) -> Result<Vec<Sheet>, Problems> {
+pub fn load_sheets(shipped: &[(&str, &str)], places: &[&Path]) -> Result<Vec<Sheet>, YamlErrors> {
     let mut all = Vec::new();
     for place in places {
         if place.is_dir() {
@@ -136,22 +136,23 @@ pub fn load_sheets(shipped: &[(&str, &str)], places: &[&Path]) -> Result<Vec<She
     sheets(shipped, false, &all)
 }
 
-fn sheets(shipped: &[(&str, &str)], recorded: bool, files: &[PathBuf]) -> Result<Vec<Sheet>, Problems> {
+fn sheets(shipped: &[(&str, &str)], recorded: bool, files: &[PathBuf]) -> Result<Vec<Sheet>, YamlErrors> {
     let mut problems = Vec::new();
-    let mut keep = |result: Result<Sheet, Problems>| result.map_err(|found| problems.extend(found.0)).ok();
+    let mut keep = |result: Result<Sheet, YamlErrors>| result.map_err(|found| problems.extend(found.0)).ok();
     let mut sheets: Vec<Sheet> = Vec::new();
     for (name, text) in shipped {
         sheets.extend(keep(read::sheet(Path::new(&format!("shipped/{name}.yaml")), text, recorded)));
     }
     let mut own: BTreeMap<String, PathBuf> = BTreeMap::new();
     for file in files {
-        let Some(sheet) = keep(yaml::text(file, BYTES_MAX).and_then(|text| read::sheet(file, &text, false))) else {
+        let Some(sheet) = keep(yaml::read_text(file, BYTES_MAX).and_then(|text| read::sheet(file, &text, false)))
+        else {
             continue;
         };
         let name = sheet.playbook.name.clone();
         if let Some(other) = own.get(&name) {
             let text = format!("playbook {name} is in {} already", other.display());
-            keep(Err(Problems(vec![Problem::whole(file, text)])));
+            keep(Err(YamlErrors(vec![YamlError::for_file(file, text)])));
             continue;
         }
         own.insert(name.clone(), file.clone());
@@ -166,7 +167,7 @@ fn sheets(shipped: &[(&str, &str)], recorded: bool, files: &[PathBuf]) -> Result
     let steps_back = |sheet: &Sheet| is_shipped(&sheet.playbook) || recorded && !own.contains_key(&sheet.playbook.name);
     problems.extend(set::problems(&sheets, whole, steps_back));
     sheets.sort_by_key(|sheet| order(&sheet.playbook));
-    if problems.is_empty() { Ok(sheets) } else { Err(Problems(problems)) }
+    if problems.is_empty() { Ok(sheets) } else { Err(YamlErrors(problems)) }
 }
 
 /// The order if several playbooks could run. The gentler action comes first. Findings that hurt service come before
@@ -206,8 +207,8 @@ fn is_playbook(path: &Path) -> bool {
 }
 
 /// The playbooks' files of a folder, sorted by name.
-fn files(folder: &Path) -> Result<Vec<PathBuf>, Problems> {
-    let fail = |text: String| Problems(vec![Problem::whole(folder, text)]);
+fn files(folder: &Path) -> Result<Vec<PathBuf>, YamlErrors> {
+    let fail = |text: String| YamlErrors(vec![YamlError::for_file(folder, text)]);
     let unreadable = |error: std::io::Error| fail(format!("cannot be read: {error}"));
     let mut files = Vec::new();
     for entry in std::fs::read_dir(folder).map_err(unreadable)? {

@@ -19,7 +19,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use defib_base::yaml::{self, Map, Node, Place, Problems, Value, Walk};
+use defib_base::yaml::{self, SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader, YamlValue};
 use defib_engine::action::{self, Action, ActionClass, Shape};
 use defib_engine::check;
 use defib_engine::diagnosis::{self, Rule};
@@ -47,21 +47,21 @@ pub(super) const REQUIRE_MAX: usize = 32;
 ///
 /// # Errors
 /// Everything that is wrong, in the order of the file.
-pub fn parse(file: &Path, text: &str) -> Result<Playbook, Problems> {
+pub fn parse(file: &Path, text: &str) -> Result<Playbook, YamlErrors> {
     sheet(file, text, false).map(|sheet| sheet.playbook)
 }
 
 /// The same, with what the lint of a whole set needs. A `recorded` playbook was in force, so its figures are not
 /// checked.
-pub(super) fn sheet(file: &Path, text: &str, recorded: bool) -> Result<Sheet, Problems> {
-    let walk = Walk::new(file, text);
+pub(super) fn sheet(file: &Path, text: &str, recorded: bool) -> Result<Sheet, YamlErrors> {
+    let walk = YamlReader::new(file, text);
     let sheet = document(&walk, recorded).map(|(playbook, finding, on_failure)| Sheet {
         playbook: Playbook { proof: proven::of(&playbook, text), text: text.to_owned(), ..playbook },
         file: file.to_owned(),
         finding,
         on_failure,
     });
-    walk.end(sheet)
+    walk.finish(sheet)
 }
 
 /// The keys of a playbook, in the order in which they are shown.
@@ -71,9 +71,9 @@ pub(super) const KEYS: [&str; 8] = ["name", "when", "require", "limits", "veto",
 pub(super) const RENAMED: (&str, &str) = ("otherwise", "on-failure");
 
 /// Replaces old names of keys by the new ones. If both names are present, the old one stays, and is refused as unknown.
-fn renamed(mut root: Node) -> Node {
+fn renamed(mut root: YamlNode) -> YamlNode {
     let (old, new) = RENAMED;
-    if let Value::Map(entries) = &mut root.value
+    if let YamlValue::Map(entries) = &mut root.value
         && !entries.iter().any(|entry| entry.key == new)
     {
         entries.iter_mut().filter(|entry| entry.key == old).for_each(|entry| new.clone_into(&mut entry.key));
@@ -85,9 +85,9 @@ fn renamed(mut root: Node) -> Node {
 #[must_use]
 pub fn outdated(playbook: &Playbook) -> Option<String> {
     let (old, new) = RENAMED;
-    let root = yaml::parse(&Walk::new(Path::new(&playbook.name), &playbook.text))?;
-    let Value::Map(entries) = &root.value else { return None };
-    let line = entries.iter().find(|entry| entry.key == old)?.place.line;
+    let root = yaml::parse(&YamlReader::new(Path::new(&playbook.name), &playbook.text))?;
+    let YamlValue::Map(entries) = &root.value else { return None };
+    let line = entries.iter().find(|entry| entry.key == old)?.position.line;
     let name = &playbook.name;
     Some(format!(
         "playbook {name}, line {line}: `{old}` is now called `{new}`; the old name still works, please change it"
@@ -95,7 +95,7 @@ pub fn outdated(playbook: &Playbook) -> Option<String> {
 }
 
 /// The playbook, and the places of its finding and its next level.
-fn document(walk: &Walk<'_>, recorded: bool) -> Option<(Playbook, Place, Place)> {
+fn document(walk: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, SourcePosition, SourcePosition)> {
     let root = renamed(yaml::parse(walk)?);
     let map = walk.map(&root, "a playbook", &KEYS)?;
     let name = walk.required(&map, "name").and_then(|node| walk.name(node, "name"));
@@ -111,7 +111,7 @@ fn document(walk: &Walk<'_>, recorded: bool) -> Option<(Playbook, Place, Place)>
             if let Some(node) = node {
                 let text =
                     format!("{key} is of no use: no step changes anything, so it runs once while its finding is open");
-                walk.problem(node.place, text);
+                walk.error(node.position, text);
             }
         }
         let (name, when, steps) = (name?, when?, steps?);
@@ -119,8 +119,8 @@ fn document(walk: &Walk<'_>, recorded: bool) -> Option<(Playbook, Place, Place)>
         let (veto, on_failure, proof, text) = (Duration::ZERO, None, Proof::Harmless, String::new());
         let playbook =
             Playbook { name, when, require, limits, veto, steps, verify, on_failure, proof, text, repairs: None };
-        let place = when_node.map_or(root.place, |node| node.place);
-        return Some((playbook, place, root.place));
+        let place = when_node.map_or(root.position, |node| node.position);
+        return Some((playbook, place, root.position));
     }
     let limits = walk.required(&map, "limits").and_then(|node| limits(walk, node));
     let veto = map.get("veto").map(|node| veto(walk, node));
@@ -130,12 +130,12 @@ fn document(walk: &Walk<'_>, recorded: bool) -> Option<(Playbook, Place, Place)>
     if let (Some((limits, cooldown)), Some((verify, _))) = (&limits, &verify)
         && !recorded
     {
-        too_soon(limits, verify).into_iter().for_each(|why| walk.problem(*cooldown, why));
+        too_soon(limits, verify).into_iter().for_each(|why| walk.error(*cooldown, why));
     }
     if let (Some(steps), Some((verify, within))) = (&steps, &verify)
         && !recorded
     {
-        too_short(steps, verify, &Thresholds::default()).into_iter().for_each(|why| walk.problem(*within, why));
+        too_short(steps, verify, &Thresholds::default()).into_iter().for_each(|why| walk.error(*within, why));
     }
     let steps = steps?;
     let disruptive = steps.iter().any(|step| step.class() >= ActionClass::Disruptive);
@@ -148,7 +148,7 @@ fn document(walk: &Walk<'_>, recorded: bool) -> Option<(Playbook, Place, Place)>
     let (proof, text) = (Proof::default(), String::new());
     let playbook =
         Playbook { name, when, require, limits, veto, steps, verify, on_failure, proof, text, repairs: None };
-    let place = |node: Option<&Node>| node.map_or(root.place, |node| node.place);
+    let place = |node: Option<&YamlNode>| node.map_or(root.position, |node| node.position);
     Some((playbook, place(when_node), place(on_failure_node)))
 }
 
@@ -214,20 +214,20 @@ pub fn too_short(steps: &[Action], verify: &Verify, thresholds: &Thresholds) -> 
 }
 
 /// A duration; `0s` means no announcement.
-fn veto(walk: &Walk<'_>, node: &Node) -> Option<Duration> {
+fn veto(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
     let text = walk.text(node, "veto")?;
     if humantime::parse_duration(text).is_ok_and(|none| none.is_zero()) {
         return Some(Duration::ZERO);
     }
-    let veto = walk.span(node.place, text, "veto")?;
+    let veto = walk.parse_duration(node.position, text, "veto")?;
     if veto > VETO_MAX {
-        walk.problem(node.place, format!("veto {} is longer than {}", Human(veto), Human(VETO_MAX)));
+        walk.error(node.position, format!("veto {} is longer than {}", Human(veto), Human(VETO_MAX)));
         return None;
     }
     Some(veto)
 }
 
-fn when(walk: &Walk<'_>, node: &Node) -> Option<When> {
+fn when(walk: &YamlReader<'_>, node: &YamlNode) -> Option<When> {
     let map = walk.map(node, "when", &["finding", "for"])?;
     let finding = walk.required(&map, "finding").and_then(|node| finding(walk, node, "finding"));
     let for_ = required_duration(walk, &map, "for");
@@ -235,46 +235,46 @@ fn when(walk: &Walk<'_>, node: &Node) -> Option<When> {
 }
 
 /// One finding, or a list of them; empty if none could be read.
-fn cleared(walk: &Walk<'_>, node: &Node) -> Vec<&'static Rule> {
-    let nodes = if let Value::List(items) = &node.value { items.as_slice() } else { std::slice::from_ref(node) };
+fn cleared(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static Rule> {
+    let nodes = if let YamlValue::List(items) = &node.value { items.as_slice() } else { std::slice::from_ref(node) };
     if nodes.is_empty() || nodes.len() > CLEARED_MAX {
-        walk.problem(node.place, format!("cleared names 1 to {CLEARED_MAX} findings"));
+        walk.error(node.position, format!("cleared names 1 to {CLEARED_MAX} findings"));
         return Vec::new();
     }
-    let read: Vec<_> = nodes.iter().filter_map(|node| Some((finding(walk, node, "cleared")?, node.place))).collect();
-    walk.unique("finding", read.iter().map(|(rule, place)| (rule.name, *place)));
+    let read: Vec<_> = nodes.iter().filter_map(|node| Some((finding(walk, node, "cleared")?, node.position))).collect();
+    walk.check_unique("finding", read.iter().map(|(rule, place)| (rule.name, *place)));
     read.into_iter().map(|(rule, _)| rule).collect()
 }
 
-fn finding(walk: &Walk<'_>, node: &Node, key: &str) -> Option<&'static Rule> {
+fn finding(walk: &YamlReader<'_>, node: &YamlNode, key: &str) -> Option<&'static Rule> {
     let names = diagnosis::ALL.iter().map(|rule| rule.name);
-    walk.word(node.place, walk.text(node, key)?, "finding", diagnosis::rule, names)
+    walk.keyword(node.position, walk.text(node, key)?, "finding", diagnosis::rule, names)
 }
 
-fn require(walk: &Walk<'_>, node: &Node) -> Vec<Requirement> {
+fn require(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<Requirement> {
     let items = walk.list(node, "require").unwrap_or_default();
     if items.len() > REQUIRE_MAX {
-        walk.problem(node.place, format!("{} requirements are more than {REQUIRE_MAX}", items.len()));
+        walk.error(node.position, format!("{} requirements are more than {REQUIRE_MAX}", items.len()));
         return Vec::new();
     }
-    let read: Vec<_> = items.iter().filter_map(|item| Some((requirement(walk, item)?, item.place))).collect();
-    walk.unique("requirement", read.iter().map(|(requirement, place)| (requirement.check.name, *place)));
+    let read: Vec<_> = items.iter().filter_map(|item| Some((requirement(walk, item)?, item.position))).collect();
+    walk.check_unique("requirement", read.iter().map(|(requirement, place)| (requirement.check.name, *place)));
     read.into_iter().map(|(requirement, _)| requirement).collect()
 }
 
-fn requirement(walk: &Walk<'_>, node: &Node) -> Option<Requirement> {
+fn requirement(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Requirement> {
     let (name, place, figure) = named(walk, node, "a requirement", "name or name: duration")?;
     let names = check::REQUIREMENTS.iter().map(|check| check.name);
-    let check = walk.word(place, name, "check", check::requirement, names)?;
+    let check = walk.keyword(place, name, "check", check::requirement, names)?;
     let duration = match (check.takes_duration, figure) {
         (false, None) => None,
         (true, Some(figure)) => Some(walk.duration(figure, name)?),
         (true, None) => {
-            walk.problem(place, format!("check {name} needs a duration, such as {name}: 5m"));
+            walk.error(place, format!("check {name} needs a duration, such as {name}: 5m"));
             return None;
         }
         (false, Some(figure)) => {
-            walk.problem(figure.place, format!("check {name} takes no duration"));
+            walk.error(figure.position, format!("check {name} takes no duration"));
             return None;
         }
     };
@@ -282,34 +282,39 @@ fn requirement(walk: &Walk<'_>, node: &Node) -> Option<Requirement> {
 }
 
 /// `name`, or `name: value`: a map of one key.
-fn named<'n>(walk: &Walk<'_>, node: &'n Node, what: &str, form: &str) -> Option<(&'n str, Place, Option<&'n Node>)> {
+fn named<'n>(
+    walk: &YamlReader<'_>,
+    node: &'n YamlNode,
+    what: &str,
+    form: &str,
+) -> Option<(&'n str, SourcePosition, Option<&'n YamlNode>)> {
     match &node.value {
-        Value::Text(name) => Some((name, node.place, None)),
-        Value::Map(entries) => match entries.as_slice() {
+        YamlValue::Scalar(name) => Some((name, node.position, None)),
+        YamlValue::Map(entries) => match entries.as_slice() {
             [entry] => {
-                let value = Some(&entry.value).filter(|node| !matches!(node.value, Value::Nothing));
-                Some((&entry.key, entry.place, value))
+                let value = Some(&entry.value).filter(|node| !matches!(node.value, YamlValue::Null));
+                Some((&entry.key, entry.position, value))
             }
             _ => {
-                walk.problem(node.place, format!("{what} is one {form}; each stands alone in the list"));
+                walk.error(node.position, format!("{what} is one {form}; each stands alone in the list"));
                 None
             }
         },
-        Value::Nothing | Value::List(_) => {
-            walk.problem(node.place, format!("{what} is {form}"));
+        YamlValue::Null | YamlValue::List(_) => {
+            walk.error(node.position, format!("{what} is {form}"));
             None
         }
     }
 }
 
 /// The limits, and the place of the cooldown.
-fn limits(walk: &Walk<'_>, node: &Node) -> Option<(Limits, Place)> {
+fn limits(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Limits, SourcePosition)> {
     let map = walk.map(node, "limits", &["per-node", "per-cluster", "cooldown"])?;
-    let limit = |key| walk.required(&map, key).and_then(|node| Some((walk.limit(node, key)?, node.place)));
+    let limit = |key| walk.required(&map, key).and_then(|node| Some((walk.limit(node, key)?, node.position)));
     let (per_node, per_cluster) = (limit("per-node"), limit("per-cluster"));
     let cooldown = required_duration(walk, &map, "cooldown");
     let ((per_node, place), (per_cluster, _)) = (per_node?, per_cluster?);
-    too_many(&per_node, &per_cluster).into_iter().for_each(|why| walk.problem(place, why));
+    too_many(&per_node, &per_cluster).into_iter().for_each(|why| walk.error(place, why));
     let (cooldown, place) = cooldown?;
     Some((Limits { per_node, per_cluster, cooldown }, place))
 }
@@ -321,9 +326,9 @@ const SETTABLE: [&str; 5] = ["for", "per-node", "per-cluster", "cooldown", "veto
 ///
 /// # Errors
 /// What is wrong with the key or the value.
-pub fn set(playbook: &mut Playbook, key: &str, value: &str) -> Result<(), Problems> {
+pub fn set(playbook: &mut Playbook, key: &str, value: &str) -> Result<(), YamlErrors> {
     let file = format!("{}.{key}", playbook.name);
-    let walk = Walk::new(Path::new(&file), value);
+    let walk = YamlReader::new(Path::new(&file), value);
     let place = yaml::parse(&walk).and_then(|node| {
         match key {
             "per-node" => playbook.limits.per_node = walk.limit(&node, key)?,
@@ -331,43 +336,43 @@ pub fn set(playbook: &mut Playbook, key: &str, value: &str) -> Result<(), Proble
             "cooldown" => playbook.limits.cooldown = walk.duration(&node, key)?,
             "for" => playbook.when.for_ = walk.duration(&node, key)?,
             "veto" => playbook.veto = veto(&walk, &node)?,
-            _ => walk.problem(node.place, format!("no figure {key}; there are {}", SETTABLE.join(", "))),
+            _ => walk.error(node.position, format!("no figure {key}; there are {}", SETTABLE.join(", "))),
         }
         Some(())
     });
-    walk.end(place)
+    walk.finish(place)
 }
 
-fn steps(walk: &Walk<'_>, node: &Node) -> Option<Vec<Action>> {
+fn steps(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Action>> {
     let items = walk.list(node, "steps")?;
     if items.is_empty() {
-        walk.problem(node.place, "steps is empty; a playbook has at least one".to_owned());
+        walk.error(node.position, "steps is empty; a playbook has at least one".to_owned());
     }
     if items.len() > STEPS_MAX {
-        walk.problem(node.place, format!("{} steps are more than {STEPS_MAX}", items.len()));
+        walk.error(node.position, format!("{} steps are more than {STEPS_MAX}", items.len()));
         return None;
     }
     let steps: Vec<_> = items.iter().filter_map(|item| step(walk, item)).collect();
     let hurting = steps.iter().filter(|step| step.class() > ActionClass::Harmless).count();
     if hurting > 1 {
         // A run's limits and its verification are about one action. A second action needs its own playbook.
-        walk.problem(node.place, format!("{hurting} steps change something; a playbook has one of them at most"));
+        walk.error(node.position, format!("{hurting} steps change something; a playbook has one of them at most"));
     }
     (steps.len() == items.len()).then_some(steps)
 }
 
-fn step(walk: &Walk<'_>, node: &Node) -> Option<Action> {
+fn step(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
     let (name, place, detail) = named(walk, node, "a step", "action or action: details")?;
     let names = action::FORMS.iter().map(|form| form.name);
-    let form = walk.word(place, name, "action", action::form, names)?;
+    let form = walk.keyword(place, name, "action", action::form, names)?;
     match (&form.shape, detail) {
         (Shape::Plain(action), None) => Some(action.clone()),
         (Shape::Plain(_), Some(detail)) => {
-            walk.problem(detail.place, format!("action {name} takes no details"));
+            walk.error(detail.position, format!("action {name} takes no details"));
             None
         }
         (Shape::Timed(_), None) => {
-            walk.problem(place, format!("action {name} needs {{ deadline: … }}"));
+            walk.error(place, format!("action {name} needs {{ deadline: … }}"));
             None
         }
         (Shape::Timed(make), Some(detail)) => {
@@ -375,14 +380,20 @@ fn step(walk: &Walk<'_>, node: &Node) -> Option<Action> {
             Some(make(required_duration(walk, &map, "deadline")?.0))
         }
         (Shape::With(wanted), None) => {
-            walk.problem(place, format!("action {name} needs {{ {}: …, deadline: … }}", wanted.key));
+            walk.error(place, format!("action {name} needs {{ {}: …, deadline: … }}", wanted.key));
             None
         }
         (Shape::With(wanted), Some(detail)) => {
             let map = walk.map(detail, form.name, &[wanted.key, "deadline"])?;
             let word = walk.required(&map, wanted.key).and_then(|node| {
                 let find = |text: &str| wanted.words.iter().copied().find(|word| *word == text);
-                walk.word(node.place, walk.text(node, wanted.key)?, wanted.key, find, wanted.words.iter().copied())
+                walk.keyword(
+                    node.position,
+                    walk.text(node, wanted.key)?,
+                    wanted.key,
+                    find,
+                    wanted.words.iter().copied(),
+                )
             });
             let deadline = required_duration(walk, &map, "deadline");
             (wanted.make)(word?, deadline?.0)
@@ -391,7 +402,7 @@ fn step(walk: &Walk<'_>, node: &Node) -> Option<Action> {
 }
 
 /// The verification, and the place of its `within`.
-fn verify(walk: &Walk<'_>, node: &Node) -> Option<(Verify, Place)> {
+fn verify(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Verify, SourcePosition)> {
     let map = walk.map(node, "verify", &["cleared", "within", "steady-for"])?;
     let cleared = walk.required(&map, "cleared").map(|node| cleared(walk, node));
     let within = required_duration(walk, &map, "within");
@@ -399,13 +410,13 @@ fn verify(walk: &Walk<'_>, node: &Node) -> Option<(Verify, Place)> {
     if let Some((within, place)) = within
         && within < WITHIN_MIN
     {
-        walk.problem(place, format!("within {} is shorter than {}", Human(within), Human(WITHIN_MIN)));
+        walk.error(place, format!("within {} is shorter than {}", Human(within), Human(WITHIN_MIN)));
     }
     let (within, place) = within?;
     Some((Verify { cleared: cleared?, within, steady_for: steady_for?.0 }, place))
 }
 
-fn required_duration(walk: &Walk<'_>, map: &Map<'_>, key: &str) -> Option<(Duration, Place)> {
+fn required_duration(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<(Duration, SourcePosition)> {
     let node = walk.required(map, key)?;
-    Some((walk.duration(node, key)?, node.place))
+    Some((walk.duration(node, key)?, node.position))
 }

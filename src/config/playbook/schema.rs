@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use defib_base::yaml::{DURATION, LIMIT, NAME};
+use defib_base::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
 use defib_engine::action::{Detail, FORMS, Form, Shape};
 use defib_engine::check::{Check, REQUIREMENTS};
 use defib_engine::diagnosis;
@@ -23,9 +23,9 @@ pub fn schema() -> Value {
         "title": "A playbook of defib",
         "description": "One recovery: when it applies, what it requires, what it does, how its success is known.",
         "$defs": {
-            "name": text(NAME, "1 to 63 of a-z, 0-9, '.' and '-'"),
-            "duration": text(DURATION, "such as 20s, 5m or 1h 30m; at least 1ms, at most 30 days"),
-            "limit": text(LIMIT, "a count per time, such as 2 per 1h"),
+            "name": text(NAME_PATTERN, "1 to 63 of a-z, 0-9, '.' and '-'"),
+            "duration": text(DURATION_PATTERN, "such as 20s, 5m or 1h 30m; at least 1ms, at most 30 days"),
+            "limit": text(LIMIT_PATTERN, "a count per time, such as 2 per 1h"),
             "finding": { "enum": findings, "description": "docs/reference/findings.md tells what each means" },
         },
         "type": "object",
@@ -166,23 +166,23 @@ fn named(name: &str, description: &str, behind: &Value) -> Value {
 mod tests {
     use std::path::Path;
 
-    use defib_base::yaml::{Node, Value as Yaml, Walk, parse};
+    use defib_base::yaml::{YamlNode, YamlReader, YamlValue as Yaml, parse};
 
     use super::*;
     use crate::playbook::{SHIPPED, shipped};
 
     /// The YAML as JSON. Every scalar is text, as for the reader.
-    fn json_of(node: &Node) -> Value {
+    fn json_of(node: &YamlNode) -> Value {
         match &node.value {
-            Yaml::Nothing => Value::Null,
-            Yaml::Text(text) => Value::String(text.clone()),
+            Yaml::Null => Value::Null,
+            Yaml::Scalar(text) => Value::String(text.clone()),
             Yaml::List(items) => Value::Array(items.iter().map(json_of).collect()),
             Yaml::Map(entries) => entries.iter().map(|entry| (entry.key.clone(), json_of(&entry.value))).collect(),
         }
     }
 
     fn read(text: &str) -> Value {
-        let walk = Walk::new(Path::new("p.yaml"), text);
+        let walk = YamlReader::new(Path::new("p.yaml"), text);
         json_of(&parse(&walk).unwrap())
     }
 
@@ -226,9 +226,9 @@ mod tests {
                 }
                 // The test has no regular expressions, so simple checks stand in for these patterns.
                 "pattern" => value.as_str().is_some_and(|text| match says.as_str().unwrap() {
-                    DURATION => humantime::parse_duration(text).is_ok(),
-                    LIMIT => text.split_once(" per ").is_some_and(|(count, _)| count.parse::<u32>().is_ok()),
-                    NAME => {
+                    DURATION_PATTERN => humantime::parse_duration(text).is_ok(),
+                    LIMIT_PATTERN => text.split_once(" per ").is_some_and(|(count, _)| count.parse::<u32>().is_ok()),
+                    NAME_PATTERN => {
                         !text.is_empty() && text.len() < 64 && !text.contains(|c: char| c.is_uppercase() || c == ' ')
                     }
                     other => panic!("pattern {other}"),

@@ -6,7 +6,7 @@
 //! playbook could stop a daemon. Playbooks that erase data are in no escalation, because only an operator may start
 //! them.
 
-use defib_base::yaml::{Place, Problem, not_one_of, quoted};
+use defib_base::yaml::{SourcePosition, YamlError, quote_value, unknown_value_message};
 use defib_engine::playbook::Playbook;
 
 use super::read::NOTIFY;
@@ -14,18 +14,18 @@ use super::{Sheet, is_shipped};
 
 /// Everything that is wrong with the set, in its order. If the set is not `whole`, an unknown name is no mistake. Nor
 /// is a rival of a playbook that `steps_back`.
-pub(super) fn problems(sheets: &[Sheet], whole: bool, steps_back: impl Fn(&Sheet) -> bool) -> Vec<Problem> {
+pub(super) fn problems(sheets: &[Sheet], whole: bool, steps_back: impl Fn(&Sheet) -> bool) -> Vec<YamlError> {
     let all = || sheets.iter().map(|sheet| &sheet.playbook);
     let mut problems = Vec::new();
-    let mut problem = |sheet: &Sheet, place: Place, text: String| {
-        problems.push(Problem::at(&sheet.file, &sheet.playbook.text, place, text));
+    let mut problem = |sheet: &Sheet, place: SourcePosition, text: String| {
+        problems.push(YamlError::at(&sheet.file, &sheet.playbook.text, place, text));
     };
     let named = |name: &str| sheets.iter().find(|sheet| sheet.playbook.name == name);
     for sheet in sheets {
         let Some(on_failure) = &sheet.playbook.on_failure else { continue };
         let Some(next) = named(on_failure) else {
             let names: Vec<&str> = sheets.iter().map(|sheet| sheet.playbook.name.as_str()).chain([NOTIFY]).collect();
-            let text = format!("on-failure {} {}", quoted(on_failure), not_one_of(on_failure, &names));
+            let text = format!("on-failure {} {}", quote_value(on_failure), unknown_value_message(on_failure, &names));
             if whole {
                 problem(sheet, sheet.on_failure, text);
             }

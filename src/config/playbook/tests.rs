@@ -15,8 +15,8 @@ static SOUND: LazyLock<String> =
     LazyLock::new(|| shipped("restart-kubelet").unwrap().replace("on-failure: reboot-unrevived", "on-failure: notify"));
 
 fn problems(text: &str) -> Vec<String> {
-    let Problems(problems) = parse(Path::new("p.yaml"), text).expect_err(text);
-    problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.text)).collect()
+    let YamlErrors(problems) = parse(Path::new("p.yaml"), text).expect_err(text);
+    problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.message)).collect()
 }
 
 /// The shipped playbook with one piece of text replaced.
@@ -156,8 +156,8 @@ fn a_folders_mistakes_are_found_in_every_file() {
     fs::write(folder.path().join("b.yaml"), &*SOUND).unwrap();
     fs::write(folder.path().join("c.yaml"), changed("kubelet,", "etcd,")).unwrap();
     fs::write(folder.path().join("d.yaml"), vec![b' '; 256 * 1024 + 1]).unwrap();
-    let Problems(found) = load(&[("restart-kubelet", &SOUND)], Some(folder.path())).unwrap_err();
-    let texts: Vec<_> = found.iter().map(|problem| problem.text.as_str()).collect();
+    let YamlErrors(found) = load(&[("restart-kubelet", &SOUND)], Some(folder.path())).unwrap_err();
+    let texts: Vec<_> = found.iter().map(|problem| problem.message.as_str()).collect();
     assert_eq!(texts.len(), 3, "{texts:?}");
     assert!(texts[0].starts_with("playbook restart-kubelet is in ") && texts[0].ends_with("a.yaml already"));
     assert!(texts[1].starts_with("service \"etcd\" is not one of kubelet"));

@@ -1,4 +1,4 @@
-//! Part of the guard *undisturbed*: nobody works on a node's virtual machine, and nobody stopped it on purpose.
+//! Component of the guard *undisturbed*: nobody works on a node's virtual machine, and nobody stopped it on purpose.
 //!
 //! defib judges by what stopped a machine, never by a user's name: a host that shuts down also stops its guests as
 //! `root@pam`. These stops are on purpose: a person's own task, an order of the HA manager, and a stop from inside

@@ -1,6 +1,6 @@
 //! The map of causes: the parts of a control plane, what each of them needs, and the ways in which a part is unhealthy.
 //!
-//! A rule names its [`Part`] and its [`Ill`]. [`link`] derives from them which finding can explain which. Whether it
+//! A rule names its [`Component`] and its [`Ill`]. [`link`] derives from them which finding can explain which. Whether it
 //! does, at this place and at this time, is for `incident`. The map names causes, and never permits an action.
 
 use std::sync::LazyLock;
@@ -12,7 +12,7 @@ use crate::finding::{Class, Layer};
 #[derive(Debug)]
 pub struct PartSpec {
     /// The part that this row describes.
-    pub part: Part,
+    pub part: Component,
     /// Its name for people.
     pub name: &'static str,
     /// The layer in which people see it.
@@ -20,7 +20,7 @@ pub struct PartSpec {
     /// On which nodes a fault must be to explain a finding of this part that is about the whole cluster.
     pub reach: Reach,
     /// What it needs.
-    pub needs: &'static [(Need, &'static [Part])],
+    pub needs: &'static [(Need, &'static [Component])],
 }
 
 /// How a part needs another.
@@ -49,17 +49,17 @@ macro_rules! parts {
     ($($part:ident $name:literal, $layer:ident, $reach:ident $(, $need:ident [$($used:ident),+])*;)+) => {
         /// The parts, from the ground up. Of findings that are equal in all else, the lowest is the root.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Part {
+        pub enum Component {
             $(#[doc = $name] $part,)+
         }
 
-        /// Every part, in the order of [`Part`].
-        pub static PARTS: &[PartSpec] = &[$(PartSpec {
-            part: Part::$part,
+        /// Every part, in the order of [`Component`].
+        pub static COMPONENTS: &[PartSpec] = &[$(PartSpec {
+            part: Component::$part,
             name: $name,
             layer: Layer::$layer,
             reach: Reach::$reach,
-            needs: &[$((Need::$need, &[$(Part::$used),+])),*],
+            needs: &[$((Need::$need, &[$(Component::$used),+])),*],
         }),+];
     };
 }
@@ -109,26 +109,26 @@ parts! {
 /// Which part always needs which, through any steps: by user, then by what it uses.
 static THROUGH: LazyLock<Vec<Vec<bool>>> = LazyLock::new(|| {
     let of = |user: &PartSpec| {
-        let (mut needed, mut left) = (vec![false; PARTS.len()], vec![user.part]);
+        let (mut needed, mut left) = (vec![false; COMPONENTS.len()], vec![user.part]);
         while let Some(part) = left.pop() {
             let always = part.spec().needs.iter().filter(|(need, _)| *need == Need::Always).flat_map(|(_, all)| *all);
             left.extend(always.filter(|used| !std::mem::replace(&mut needed[**used as usize], true)));
         }
         needed
     };
-    PARTS.iter().map(of).collect()
+    COMPONENTS.iter().map(of).collect()
 });
 
-impl Part {
+impl Component {
     /// Its row in the map.
     #[must_use]
     pub fn spec(self) -> &'static PartSpec {
-        // The macro makes `PARTS` and `Part` in the same order.
-        &PARTS[self as usize]
+        // The macro makes `COMPONENTS` and `Component` in the same order.
+        &COMPONENTS[self as usize]
     }
 
     /// How its own row names this part.
-    fn needs(self, used: Part) -> Option<Need> {
+    fn needs(self, used: Component) -> Option<Need> {
         self.spec().needs.iter().find(|(_, all)| all.contains(&used)).map(|(need, _)| *need)
     }
 }
@@ -293,7 +293,7 @@ pub fn link(cause: &Rule, effect: &Rule) -> Option<Link> {
         return None;
     }
     // Whatever defib saw last, it cannot see that end while it is cut off.
-    if cause.part == Part::Sight {
+    if cause.part == Component::Sight {
         return Some(Link::Always);
     }
     // Within one part, the table's order decides.
@@ -340,14 +340,14 @@ mod tests {
 
     #[test]
     fn a_part_needs_only_parts_beneath_it_and_every_part_has_a_finding() {
-        for row in PARTS {
+        for row in COMPONENTS {
             let above = row.needs.iter().flat_map(|(_, all)| *all).filter(|used| **used >= row.part);
             // Kubelets renew their leases at the VIP, and kube-vip writes as they do. The earlier one is the cause.
-            let allowed: &[&Part] = if row.part == Part::Leases { &[&Part::Vip] } else { &[] };
+            let allowed: &[&Component] = if row.part == Component::Leases { &[&Component::Vip] } else { &[] };
             assert_eq!(Vec::from_iter(above), allowed, "{}", row.name);
             assert!(ALL.iter().any(|rule| rule.part == row.part), "{}", row.name);
         }
-        assert!(PARTS.is_sorted_by_key(|row| row.layer));
+        assert!(COMPONENTS.is_sorted_by_key(|row| row.layer));
     }
 
     #[test]

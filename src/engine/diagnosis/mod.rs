@@ -17,12 +17,12 @@ pub(crate) mod vip;
 mod without_talos;
 mod workers;
 
-pub use map::{Ill, Part};
+pub use map::{Component, Ill};
 pub use place::Place;
 pub use rule::{Impact, Rule, Tag};
 pub use workers::values as of_workers;
 
-/// Every rule, from the lowest layer up. Within one [`Part`], a finding can explain those that stand behind it.
+/// Every rule, from the lowest layer up. Within one [`Component`], a finding can explain those that stand behind it.
 pub static ALL: &[&Rule] = &[
     &observer::isolated::RULE,
     &observer::overloaded::RULE,

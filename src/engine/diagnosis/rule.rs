@@ -1,7 +1,7 @@
 //! The shape of a rule: which condition it names, what it reads, by which figures it judges, and its place in the
 //! map of causes.
 
-use super::map::{Ill, Part};
+use super::map::{Component, Ill};
 use super::place::{PRIORITISE, Place};
 use crate::finding::{Class, FindingKey, Layer, Scope, Subject, Verdict};
 use crate::latch::Timing;
@@ -24,7 +24,7 @@ pub struct Rule {
     /// The same for machines that do not run Talos. Empty if `next` fits there, or if the finding cannot open there.
     pub without_talos: &'static [&'static str],
     /// The part that it concerns.
-    pub part: Part,
+    pub part: Component,
     /// How that part is unhealthy.
     pub ill: Ill,
     /// How severe it is.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::diagnosis::map::{self, Ill, Link, Part, Reach};
+use crate::diagnosis::map::{self, Component, Ill, Link, Reach};
 use crate::diagnosis::{self, Rule, Tag};
 use crate::finding::{Class, FindingKey, Layer, Subject, Traits};
 use crate::observation::NodeName;
@@ -45,7 +45,7 @@ impl Sign<'_> {
 
     /// It is a fault of etcd's leader, and the effect is one of etcd's clients.
     fn reaches_all(&self, effect: &Sign<'_>) -> bool {
-        self.traits.of_leader && effect.rule.part > Part::Store
+        self.traits.of_leader && effect.rule.part > Component::Store
     }
 }
 
@@ -128,11 +128,12 @@ impl Open {
                 of.filter_map(|sign| sign.key.subject.node()).collect()
             };
             let ill = nodes(&mut causes.iter().copied());
-            let lost = nodes(&mut signs.iter().filter(|one| one.rule.part <= Part::Machine && one.rule.class.hurts()));
+            let lost =
+                nodes(&mut signs.iter().filter(|one| one.rule.part <= Component::Machine && one.rule.class.hurts()));
             let left = nodes(&mut signs.iter().filter(|one| one.rule.is(Tag::NoMember)));
             let reaches = |cause: &Sign<'_>, node: &NodeName| match (effect.rule.part.spec().reach, places) {
                 // A node that is no member has no part in the quorum.
-                _ if effect.rule.part == Part::Store && left.contains(node) => false,
+                _ if effect.rule.part == Component::Store && left.contains(node) => false,
                 _ if cause.rule.part == effect.rule.part || cause.reaches_all(effect) => true,
                 (Reach::Any, _) => true,
                 (Reach::Most, _) => ill.len() * 2 > places.nodes,

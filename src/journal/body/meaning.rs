@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_base::clock::Boot;
+use defib_base::clock::BootTime;
 use defib_engine::action::{Action, VmDeed};
 use defib_engine::record::{IncidentState, RunEnd};
 
@@ -48,7 +48,7 @@ impl Run {
 impl Command {
     /// When the command was given, by the machine's uptime, if that was known.
     #[must_use]
-    pub fn asked_at(&self) -> Option<Boot> {
-        Some(Boot { id: self.boot.clone()?, up: Duration::from_millis(self.boot_ms?) })
+    pub fn asked_at(&self) -> Option<BootTime> {
+        Some(BootTime { id: self.boot.clone()?, uptime: Duration::from_millis(self.boot_ms?) })
     }
 }

@@ -9,7 +9,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use defib_base::private;
+use defib_base::private_files;
 
 use super::EXTENSION;
 
@@ -119,10 +119,10 @@ fn write(folder: &Path, incoming: &Receiver<Order>) {
 
 /// Deletes old recordings if necessary, and creates the file.
 fn begin(folder: &Path, name: &str) -> std::io::Result<(PathBuf, File)> {
-    private::folder(folder)?;
+    private_files::create_dir_all(folder)?;
     prune(folder)?;
     let path = folder.join(name).with_extension(EXTENSION);
-    let file = private::create(&path)?;
+    let file = private_files::create_new(&path)?;
     Ok((path, file))
 }
 

@@ -371,6 +371,7 @@ fn safe(text: &str) -> String {
 
 /// `prod-I-7-20260217T000530Z`.
 fn name(cluster: &str, incident: &str, now: Now) -> String {
-    let at: String = defib_base::wall::date_time(now.wall.0).chars().filter(|one| !"-:".contains(*one)).collect();
+    let at: String =
+        defib_base::wall_clock::format_date_time(now.wall.0).chars().filter(|one| !"-:".contains(*one)).collect();
     format!("{}-{}-{at}", safe(cluster), safe(incident))
 }

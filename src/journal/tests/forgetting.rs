@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use defib_base::clock::Boot;
+use defib_base::clock::BootTime;
 use defib_engine::harm::{Harm, Loss};
 use defib_engine::ledger::LONGEST_WINDOW;
 use defib_engine::record::{Order, Record};
@@ -111,8 +111,8 @@ impl Truth {
         UnixMs(NOW.0 + self.off * DAY_MS + i64::try_from(self.hours).unwrap() * 3_600_000)
     }
 
-    fn boot(&self) -> Boot {
-        Boot { id: "b".to_owned(), up: Duration::from_secs(self.hours * 3_600) }
+    fn boot(&self) -> BootTime {
+        BootTime { id: "b".to_owned(), uptime: Duration::from_secs(self.hours * 3_600) }
     }
 
     /// Everything that is in force is known, whatever the clocks said.

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::fmt;
 
-use defib_engine::diagnosis::{self, Part};
+use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::Layer;
 
 use super::{Level, NotKnown, Open, Source, State, Unknown};
@@ -118,7 +118,8 @@ impl State {
 
 /// Whether a finding is a fault of this layer. A machine measures that it lacks CPU time, but its host withholds it.
 pub(crate) fn blames(finding: &str, layer: Layer) -> bool {
-    diagnosis::rule(finding).is_some_and(|rule| rule.layer() == layer || (rule.part, layer) == (Part::Cpu, Layer::Host))
+    diagnosis::rule(finding)
+        .is_some_and(|rule| rule.layer() == layer || (rule.part, layer) == (Component::Cpu, Layer::Host))
 }
 
 /// The level of a finding; none for advice. A finding that comes and goes and is absent now is a risk at most.

@@ -7,7 +7,7 @@ mod doing;
 mod sentence;
 mod steps;
 
-use defib_engine::diagnosis::{self, Ill, Part, Rule};
+use defib_engine::diagnosis::{self, Component, Ill, Rule};
 use defib_engine::finding::{Class, FindingKey};
 use defib_engine::incident::Incident;
 use defib_engine::observation::ProbeKind;
@@ -199,11 +199,12 @@ fn others<'a>(status: &'a Status, root: &FindingKey) -> Vec<Vec<&'a FindingKey>>
     let causes = status.causes().filter(|one| one.class != Class::Outage && !follows(status, &one.key, root.rule));
     // A kill frees memory, so that root is absent while what it killed is down.
     let part = |key: &FindingKey| diagnosis::rule(key.rule).map(|rule| rule.part);
-    let killed =
-        |node| status.findings.iter().any(|one| part(&one.key) == Some(Part::ApiMemory) && one.key.subject == node);
+    let killed = |node| {
+        status.findings.iter().any(|one| part(&one.key) == Some(Component::ApiMemory) && one.key.subject == node)
+    };
     let follows_kill = |key: &FindingKey| {
-        part(root) == Some(Part::Memory)
-            && matches!(part(key), Some(Part::ApiMemory | Part::Api))
+        part(root) == Some(Component::Memory)
+            && matches!(part(key), Some(Component::ApiMemory | Component::Api))
             && killed(key.subject.clone())
     };
     let causes = causes.filter(|one| !follows_kill(&one.key));

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use defib_base::wall::date_time;
+use defib_base::wall_clock::format_date_time;
 use defib_engine::time::UnixMs;
 use defib_journal::{Event, Notice};
 use serde_json::json;
@@ -49,8 +49,8 @@ pub(super) fn post(notice: &Notice, now: UnixMs) -> Post {
                 "severity": severity,
             },
             "annotations": { "summary": notice.title, "description": notice.text },
-            "startsAt": date_time(begins.min(ends).0),
-            "endsAt": date_time(ends.0),
+            "startsAt": format_date_time(begins.min(ends).0),
+            "endsAt": format_date_time(ends.0),
         })
     };
     let alerts = json!([alert("critical", critical), alert("warning", !critical)]);
@@ -69,7 +69,7 @@ mod tests {
         let firing = |event, critical| {
             let notice = Notice { event, critical, state: "degraded".to_owned(), ..Notice::default() };
             let alerts: Vec<Value> = serde_json::from_str(&post(&notice, now).body).unwrap();
-            let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&date_time(now.0)));
+            let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&format_date_time(now.0)));
             firing.map(|alert| alert["labels"]["severity"].clone()).collect::<Vec<_>>()
         };
         assert_eq!(firing(Event::Degraded, false), ["warning"]);

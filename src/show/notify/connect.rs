@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use defib_base::shown::causes;
+use defib_base::sanitize::format_error_chain;
 use defib_clusters::client::Trouble;
 use defib_clusters::client::failure::trouble_of_io;
 use defib_clusters::client::named::addresses;
@@ -109,7 +109,11 @@ async fn tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendError>
         tunnel = tunnel.with_auth(credentials.clone());
     }
     // hyper-util does not export the type of this error.
-    tunnel.oneshot(target.clone()).await.map(TokioIo::into_inner).map_err(|error| SendError::Proxy(causes(&error)))
+    tunnel
+        .oneshot(target.clone())
+        .await
+        .map(TokioIo::into_inner)
+        .map_err(|error| SendError::Proxy(format_error_chain(&error)))
 }
 
 /// Connects to the address that answers first.

@@ -7,7 +7,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use defib_base::nets::{Kind, Net};
+use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::Receiver;
 use defib_journal::Journal;
 use tokio::task::JoinSet;
@@ -50,7 +50,7 @@ pub(super) async fn follow(mut receivers: Receivers, hub: &Arc<Hub>, journal: &W
 
 async fn beat(to: Receiver, hub: Arc<Hub>, journal: Weak<Journal>) {
     let mut path = START;
-    let net = Net::new(Kind::Receiver, &to.name);
+    let net = SubsystemHealthReporter::new(SubsystemKind::Receiver, &to.name);
     loop {
         let sent = send(&to, post(path, hub.verdict())).await;
         if let (true, Err(error)) = (net.report(sent.as_ref().err().map(ToString::to_string)), &sent) {

@@ -247,8 +247,8 @@ pub(super) fn trust(ca: Option<&Path>) -> Result<Arc<ClientConfig>, SendError> {
         // A file that cannot be read leaves the CAs of the other files usable.
         return for_the_web(rustls_native_certs::load_native_certs().certs).ok_or(SendError::NoSystemAuthority);
     };
-    let bytes = defib_base::file::read(file, AUTHORITIES_BYTES_MAX).map_err(|_| SendError::NoAuthority)?;
-    let blocks = pem::blocks(&bytes).map_err(|_| SendError::NoAuthority)?;
+    let bytes = defib_base::file::read_limited(file, AUTHORITIES_BYTES_MAX).map_err(|_| SendError::NoAuthority)?;
+    let blocks = pem::parse_blocks(&bytes).map_err(|_| SendError::NoAuthority)?;
     let authorities = blocks.into_iter().map(|block| CertificateDer::from(block.content));
     for_the_web(authorities.collect()).ok_or(SendError::NoAuthority)
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use defib_base::clock::Clock;
-use defib_base::nets::{self, Net};
+use defib_base::subsystem_health::{self, SubsystemHealthReporter};
 use defib_config::{Kind, Receiver};
 use defib_engine::time::UnixMs;
 use defib_journal::{Body, Delivered, Journal, NewRecord, Notice, RecordRow, WriteBatch};
@@ -168,7 +168,7 @@ async fn deliver(
     journal: Weak<Journal>,
     clock: Clock,
 ) {
-    let net = Net::new(nets::Kind::Receiver, &to.name);
+    let net = SubsystemHealthReporter::new(subsystem_health::SubsystemKind::Receiver, &to.name);
     let mut again = interval(AGAIN_EVERY);
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -194,7 +194,7 @@ async fn deliver(
 }
 
 /// Sends a message until it is accepted, refused for good, probably delivered, or too old.
-async fn until_taken(to: &Receiver, notice: &Notice, net: &Net, clock: Clock) {
+async fn until_taken(to: &Receiver, notice: &Notice, net: &SubsystemHealthReporter, clock: Clock) {
     let (mut wait, mut unfamiliar_answers) = (RETRY_AFTER, 0);
     loop {
         let now = clock.now().wall;
@@ -227,7 +227,12 @@ async fn until_taken(to: &Receiver, notice: &Notice, net: &Net, clock: Clock) {
 }
 
 /// Sends a message once. The receiver counts as broken until it accepts one.
-async fn send_once(to: &Receiver, notice: &Notice, net: &Net, now: UnixMs) -> Result<String, SendError> {
+async fn send_once(
+    to: &Receiver,
+    notice: &Notice,
+    net: &SubsystemHealthReporter,
+    now: UnixMs,
+) -> Result<String, SendError> {
     let sent = tell(to, notice, now).await;
     net.report(sent.as_ref().err().map(ToString::to_string));
     sent

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_base::secret::{self, Use};
+use defib_base::secret::{self, SecretKind};
 use defib_clusters::client::{Trouble, detail};
 use defib_config::{CREDENTIALS, Kind, Receiver};
 use defib_engine::time::UnixMs;
@@ -219,11 +219,11 @@ impl Files {
         let to = to.clone();
         from_disk(move || {
             let read = |file: Option<PathBuf>, key, used| file.map(|file| line(&file, key, used)).transpose();
-            let seen_url = read(to.seen_url, "seen-url-file", Use::Text).map(Option::unwrap_or_default);
+            let seen_url = read(to.seen_url, "seen-url-file", SecretKind::Text).map(Option::unwrap_or_default);
             Ok(Files {
-                url: read(to.url, "url-file", Use::Text)?.unwrap_or_default(),
+                url: read(to.url, "url-file", SecretKind::Text)?.unwrap_or_default(),
                 secret: to.secret.as_deref().map(signing_secret).transpose()?,
-                token: read(to.token, "token-file", Use::Token)?,
+                token: read(to.token, "token-file", SecretKind::Token)?,
                 seen_url: seen_url.and_then(|url| topic_fault(&url).map_or(Ok(url), Err)),
             })
         })
@@ -336,13 +336,13 @@ pub fn authority_fault(ca: &Path) -> Option<SendError> {
 fn signing_secret(file: &Path) -> Result<String, SendError> {
     let key = "secret-file";
     check_available(file, key)?;
-    defib_base::file::line(file).map_err(|error| SendError::File { key, why: error.to_string() })
+    defib_base::file::read_first_line(file).map_err(|error| SendError::File { key, why: error.to_string() })
 }
 
 /// The first line of a file.
-fn line(file: &Path, key: &'static str, used: Use) -> Result<String, SendError> {
+fn line(file: &Path, key: &'static str, used: SecretKind) -> Result<String, SendError> {
     check_available(file, key)?;
-    secret::read(file, used).map_err(|error| SendError::File { key, why: error.to_string() })
+    secret::read_secret(file, used).map_err(|error| SendError::File { key, why: error.to_string() })
 }
 
 fn check_available(file: &Path, key: &'static str) -> Result<(), SendError> {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use defib_base::shown::escaped;
+use defib_base::sanitize::escape_invisible;
 use defib_config::Receiver;
 use defib_journal::Notice;
 use ring::hmac::{HMAC_SHA256, Key, sign};
@@ -64,7 +64,8 @@ pub(super) fn link(to: &Receiver, notice: &Notice) -> Option<String> {
 #[must_use]
 pub fn name(given: &str) -> Option<String> {
     let is_letter = |letter: char| letter.is_alphanumeric() || "-'’".contains(letter);
-    let is_visible_mark = |mark: &char| !mark.is_ascii() && escaped(mark.encode_utf8(&mut [0; 4])).starts_with(*mark);
+    let is_visible_mark =
+        |mark: &char| !mark.is_ascii() && escape_invisible(mark.encode_utf8(&mut [0; 4])).starts_with(*mark);
     let mut letters = String::new();
     // A letter keeps its combining marks, such as an accent or a virama.
     for grapheme in given.graphemes(true) {
@@ -75,7 +76,7 @@ pub fn name(given: &str) -> Option<String> {
         }
     }
     let words: Vec<&str> = letters.split_whitespace().collect();
-    let name: String = escaped(&words.join(" ")).chars().take(NAME_CHARS_MAX).collect();
+    let name: String = escape_invisible(&words.join(" ")).chars().take(NAME_CHARS_MAX).collect();
     (!name.is_empty()).then(|| name.trim_end().to_owned())
 }
 

@@ -3,8 +3,8 @@
 //! Each line is a paragraph, and begins with a label of ours. Text that a cluster may have written is [`defused`] here,
 //! once, so that it mentions nobody and is no link at any receiver, also at those behind a `command`.
 
-use defib_base::shown::escaped;
-use defib_base::wall;
+use defib_base::sanitize::escape_invisible;
+use defib_base::wall_clock;
 use defib_journal::{Body, Outcome, Seen};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
@@ -27,9 +27,9 @@ pub(super) fn of(state: &State, seen: Option<&Seen>, news: &str) -> String {
     let hurts = headline.state != Level::Well;
     let mut lines: Vec<String> = state.model.then(|| MODEL.to_owned()).into_iter().collect();
     lines.push(defused(&state.sentence()));
-    lines.extend(
-        seen.map(|seen| format!("Seen: by {} at {}. Reminders have stopped.", seen.by, wall::time(seen.at_ms))),
-    );
+    lines.extend(seen.map(|seen| {
+        format!("Seen: by {} at {}. Reminders have stopped.", seen.by, wall_clock::format_time(seen.at_ms))
+    }));
     lines.extend(headline.affected.iter().map(|affected| format!("Affected: {affected}")));
     lines.extend(state.why().map(|why| format!("Why: {}", defused(&why))));
     lines.extend(headline.next.iter().map(|step| format!("You: {step}")));
@@ -95,7 +95,7 @@ fn defused(text: &str) -> String {
 }
 
 fn one_line(text: &str, bytes_max: usize) -> String {
-    cut(&escaped(&text.replace(['\n', '\t'], " ")), bytes_max)
+    cut(&escape_invisible(&text.replace(['\n', '\t'], " ")), bytes_max)
 }
 
 /// The beginning of a text, with at most so many bytes.

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use defib_base::wall;
+use defib_base::wall_clock;
 use defib_journal::Body;
 use defib_journal::body::{Change, Command, Decision, Harm, Hold, Order, Reload, Start};
 use serde_json::Value;
@@ -115,7 +115,7 @@ fn command(command: &Command) -> String {
     let (by, on) = (&command.by, format!("{} on {}", said(&command.playbook), said(&command.node)));
     match &command.command {
         Order::Pause => {
-            let until = command.until_ms.map_or_else(String::new, wall::date_time);
+            let until = command.until_ms.map_or_else(String::new, wall_clock::format_date_time);
             format!("{by} paused until {until}: {}", said(&command.reason))
         }
         Order::Resume => format!("{by} resumed"),

@@ -10,7 +10,7 @@ mod tree;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use defib_base::wall;
+use defib_base::wall_clock;
 use defib_engine::diagnosis;
 use defib_engine::time::Human;
 
@@ -37,7 +37,10 @@ impl State {
         self.first(defib, page);
         self.doing(defib, page);
         if let Some(seen) = &self.seen {
-            page.hanging(&labelled("seen", &format!("by {} at {}", seen.by, wall::time(seen.at_ms)), defib), TEXT_AT);
+            page.hanging(
+                &labelled("seen", &format!("by {} at {}", seen.by, wall_clock::format_time(seen.at_ms)), defib),
+                TEXT_AT,
+            );
         }
         self.around(page);
     }
@@ -92,7 +95,7 @@ impl State {
         let (state, title, sentence) = self.headline.summary();
         let when = match &self.headline.since_ms {
             Some(since) if self.source != Source::Look => format!(" for {}", self.lasts(*since)),
-            None if self.source != Source::Look => format!(" at {}", wall::time(self.as_of_ms)),
+            None if self.source != Source::Look => format!(" at {}", wall_clock::format_time(self.as_of_ms)),
             _ => String::new(),
         };
         format!("{} {} {}{when}: {sentence}", state.sign(), title.to_uppercase(), self.cluster)
@@ -357,7 +360,7 @@ pub fn top(state: &State, notices: &[String], defib: &str, alone: bool) -> Vec<S
 /// How an operator would restore etcd. The commands are never wrapped.
 fn restore(plan: &Restoration, page: &mut Page) {
     page.line("");
-    plan.words(wall::date_time).iter().for_each(|text| page.hanging(text, 8));
+    plan.words(wall_clock::format_date_time).iter().for_each(|text| page.hanging(text, 8));
     for typed in &plan.commands {
         page.hanging(&format!("    # {}", typed.purpose), 6);
         page.whole(&format!("    {}", typed.command));
@@ -419,7 +422,7 @@ fn asked(report: &Check) -> String {
     let (well, unknown) = (count(|outcome| outcome == "healthy"), count(|outcome| outcome == "unknown"));
     format!(
         "Seen once, at {}: {} probes, {well} ok, {} failed, {unknown} unknown. Nothing was changed.",
-        wall::date_time(report.at_ms),
+        wall_clock::format_date_time(report.at_ms),
         report.probes.len(),
         report.probes.len() - well - unknown,
     )

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use defib_base::shown::escaped;
+use defib_base::sanitize::escape_invisible;
 use hyper::body::Bytes;
 use hyper::{Method, StatusCode};
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -52,7 +52,9 @@ impl Programs {
             },
             (&Method::GET, _) => match not_ready(&self.hub) {
                 None => text(StatusCode::OK, "text/plain", "ok\n".to_owned()),
-                Some(why) => text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{}\n", escaped(&why))),
+                Some(why) => {
+                    text(StatusCode::SERVICE_UNAVAILABLE, "text/plain", format!("{}\n", escape_invisible(&why)))
+                }
             },
             _ => text(StatusCode::METHOD_NOT_ALLOWED, "text/plain", "only GET and HEAD\n".to_owned()),
         };

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use defib_base::shown::escaped;
+use defib_base::sanitize::escape_invisible;
 use defib_engine::command::{Ask, Recover};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
@@ -214,7 +214,7 @@ fn missing(hub: &Hub) -> Reply {
 
 /// JSON without control characters that a terminal would obey.
 fn whole(status: StatusCode, json: &str) -> Reply {
-    let mut response = Response::new(Full::new(Bytes::from(escaped(json).into_owned())).boxed());
+    let mut response = Response::new(Full::new(Bytes::from(escape_invisible(json).into_owned())).boxed());
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
@@ -259,7 +259,7 @@ fn follow(hub: &Arc<Hub>, mut after: u64) -> Reply {
 fn news(hub: &Hub, after: &mut u64, shown: &mut BTreeMap<String, u64>) -> String {
     let mut text = String::new();
     let mut event = |name: &str, id: u64, value: serde_json::Result<String>| {
-        text.push_str(&format!("event: {name}\nid: {id}\ndata: {}\n\n", escaped(&value.unwrap_or_default())));
+        text.push_str(&format!("event: {name}\nid: {id}\ndata: {}\n\n", escape_invisible(&value.unwrap_or_default())));
     };
     for (revision, record) in hub.records_after(*after) {
         event("record", revision, serde_json::to_string(&api::record(revision, &record)));

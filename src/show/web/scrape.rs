@@ -6,9 +6,9 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_base::listener::bound;
-use defib_base::nets::{Kind, Net};
-use defib_base::shown::causes;
+use defib_base::listener::bind_with_retry;
+use defib_base::sanitize::format_error_chain;
+use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_clusters::keys::{self, Keys};
 use defib_config::MetricsListen;
 use hyper::body::Incoming;
@@ -36,7 +36,7 @@ struct Scrape {
 /// Serves until it is dropped.
 pub async fn serve_metrics(listen: MetricsListen, programs: Arc<Programs>) {
     let address = listen.address;
-    let net = Net::new(Kind::MetricsListen, &address.to_string());
+    let net = SubsystemHealthReporter::new(SubsystemKind::MetricsListen, &address.to_string());
     let failed = |error| {
         net.report(Some(format!("it cannot listen: {error}")));
         tracing::error!(
@@ -44,7 +44,7 @@ pub async fn serve_metrics(listen: MetricsListen, programs: Arc<Programs>) {
             "metrics-listen: cannot listen on {address}; it is tried again. Does this host have the address, and is the port free?"
         );
     };
-    let listener = bound(address, failed).await;
+    let listener = bind_with_retry(address, failed).await;
     drop(net);
     let scrape = Arc::new(Scrape { listen, programs, workers: Workers::default(), said: Mutex::default() });
     take(&listener, |stream| Arc::clone(&scrape).connection(stream)).await;
@@ -73,7 +73,7 @@ impl Scrape {
                 *self.said.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 return Some(keys);
             }
-            Ok(Some(Err(error))) => causes(&error),
+            Ok(Some(Err(error))) => format_error_chain(&error),
             _ => format!("its files were not read within {} s", HEADER_WITHIN.as_secs()),
         };
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use defib_base::{shown, wall};
+use defib_base::{sanitize, wall_clock};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
@@ -63,7 +63,7 @@ async fn answer(hub: &Hub, head: &Parts, body: Incoming) -> Answer {
         return page(StatusCode::GONE, "This link has expired", &why);
     };
     let said = html! {
-        p { "Since " (wall::date_time(seen.at_ms)) ". Reminders about this outage have stopped." }
+        p { "Since " (wall_clock::format_date_time(seen.at_ms)) ". Reminders about this outage have stopped." }
         p { a href="/" { "Open the dashboard" } }
     };
     page(StatusCode::OK, &format!("{} has seen the outage of {clusters}", seen.by), &said)
@@ -84,5 +84,5 @@ fn page(status: StatusCode, title: &str, main: &Markup) -> Answer {
             body { main #main { section.card { h1 { (title) } (main) } } }
         }
     };
-    text(status, "text/html; charset=utf-8", shown::escaped(&page.into_string()).into_owned())
+    text(status, "text/html; charset=utf-8", sanitize::escape_invisible(&page.into_string()).into_owned())
 }

@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::shown;
+use defib_base::sanitize;
 use defib_engine::command::{Ask, Recover, Reply};
 use defib_journal::{JournalError, Reader, RecordRow, Wanted};
 use http_body_util::{BodyExt, Limited};
@@ -197,7 +197,7 @@ impl Site {
                 text(
                     StatusCode::OK,
                     TEXT,
-                    lines.iter().map(|line| format!("{}\n", shown::escaped(line))).collect::<String>(),
+                    lines.iter().map(|line| format!("{}\n", sanitize::escape_invisible(line))).collect::<String>(),
                 )
             }
             Ok(Some((report, all))) => {

@@ -132,7 +132,7 @@ struct Room {
 }
 
 async fn connection(stream: UnixStream, room: Arc<Room>) {
-    let by = stream.peer_cred().map_or_else(|_| "unknown".to_owned(), |peer| user::name(peer.uid()));
+    let by = stream.peer_cred().map_or_else(|_| "unknown".to_owned(), |peer| user::user_at_host(peer.uid()));
     let answer = hyper::service::service_fn(move |request| {
         let (room, by) = (Arc::clone(&room), by.clone());
         async move { Ok::<_, Infallible>(respond(&room, by, request).await) }

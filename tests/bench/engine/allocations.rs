@@ -72,7 +72,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn measure() -> Result<Measured, defib::yaml::Problems> {
+fn measure() -> Result<Measured, defib::yaml::YamlErrors> {
     let (mut world, mut fleet) = world::begin()?;
     let (mut measured, mut seen) = (Measured::default(), BTreeMap::new());
     for second in 1..=WARM_S + COUNTED_S {

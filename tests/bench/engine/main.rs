@@ -71,7 +71,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn measure() -> Result<Measured, defib::yaml::Problems> {
+fn measure() -> Result<Measured, defib::yaml::YamlErrors> {
     let (mut world, mut fleet) = world::begin()?;
     let mut measured = Measured { clusters: CLUSTERS, ..Measured::default() };
     for second in 1..=WARM_S + MEASURED_S {

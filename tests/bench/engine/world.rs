@@ -31,7 +31,7 @@ pub(crate) fn now(at: Tick) -> Now {
 }
 
 /// The clusters' world and the engine before anything was seen, with the shipped playbooks.
-pub(crate) fn begin() -> Result<(World, Fleet), defib::yaml::Problems> {
+pub(crate) fn begin() -> Result<(World, Fleet), defib::yaml::YamlErrors> {
     let settings = settings(CLUSTERS, defib::playbook::load(defib::playbook::SHIPPED, None)?);
     Ok((World::of(&settings), Fleet::restore(&settings, &Saved::default(), now(Tick(0)))))
 }

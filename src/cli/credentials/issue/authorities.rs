@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::client::tls::Part;
-use crate::yaml::{self, Node, Problem, Problems, Value, Walk};
+use crate::yaml::{self, YamlError, YamlErrors, YamlNode, YamlReader, YamlValue};
 
 /// The greatest size of the file. A machine configuration may contain manifests.
 const BYTES_MAX: u64 = 8 * 1024 * 1024;
@@ -26,33 +26,34 @@ const KUBERNETES: [Spot; 3] = [
 const ETCD: [Spot; 2] = [(None, &["certs", "etcd"], "crt"), (None, &["cluster", "etcd", "ca"], "crt")];
 
 /// Reads both CAs.
-pub(super) fn read(file: &Path) -> Result<Authorities, Problems> {
-    let documents = documents(&yaml::text(file, BYTES_MAX)?);
+pub(super) fn read(file: &Path) -> Result<Authorities, YamlErrors> {
+    let documents = documents(&yaml::read_text(file, BYTES_MAX)?);
     let kubernetes = Some(find(file, &documents, "Kubernetes", &KUBERNETES)?);
     Ok(Authorities { kubernetes, etcd: Some(find(file, &documents, "etcd", &ETCD)?) })
 }
 
 /// The CA of the first document that has it.
-fn find(file: &Path, documents: &[String], of: &str, spots: &[Spot]) -> Result<(Part, Part), Problems> {
+fn find(file: &Path, documents: &[String], of: &str, spots: &[Spot]) -> Result<(Part, Part), YamlErrors> {
     let mut broken = None;
     for text in documents {
-        let walk = Walk::new(file, text);
+        let walk = YamlReader::new(file, text);
         let Some(root) = yaml::parse(&walk) else {
-            broken = broken.or(walk.end::<()>(None).err());
+            broken = broken.or(walk.finish::<()>(None).err());
             continue;
         };
-        let is =
-            |kind: &str| at(&root, &["kind"]).is_some_and(|node| matches!(&node.value, Value::Text(it) if it == kind));
+        let is = |kind: &str| {
+            at(&root, &["kind"]).is_some_and(|node| matches!(&node.value, YamlValue::Scalar(it) if it == kind))
+        };
         let mut here = spots.iter().filter(|(kind, ..)| kind.is_none_or(is));
         if let Some((node, spot)) = here.find_map(|spot| Some((at(&root, spot.1)?, spot))) {
             let pair = pair(&walk, node, spot);
-            return walk.end(pair);
+            return walk.finish(pair);
         }
     }
     let nothing = format!(
         "holds no authority of {of}: name a control plane's machine configuration, or what talosctl gen secrets wrote"
     );
-    Err(broken.unwrap_or_else(|| Problems(vec![Problem::whole(file, nothing)])))
+    Err(broken.unwrap_or_else(|| YamlErrors(vec![YamlError::for_file(file, nothing)])))
 }
 
 /// Each document alone, after as many empty lines as there are lines before it, so that line numbers match the file.
@@ -70,17 +71,17 @@ fn documents(source: &str) -> Vec<String> {
     documents
 }
 
-fn at<'n>(root: &'n Node, path: &[&str]) -> Option<&'n Node> {
+fn at<'n>(root: &'n YamlNode, path: &[&str]) -> Option<&'n YamlNode> {
     path.iter().try_fold(root, |node, key| {
-        let Value::Map(entries) = &node.value else { return None };
+        let YamlValue::Map(entries) = &node.value else { return None };
         entries.iter().find(|entry| entry.key == *key).map(|entry| &entry.value)
     })
 }
 
 /// Certificate and key, each a PEM text, plain or in base64.
-fn pair(walk: &Walk<'_>, node: &Node, (_, path, certificate): &Spot) -> Option<(Part, Part)> {
+fn pair(walk: &YamlReader<'_>, node: &YamlNode, (_, path, certificate): &Spot) -> Option<(Part, Part)> {
     let part = |key: &str| match at(node, &[key]).map(|node| &node.value) {
-        Some(Value::Text(text)) if !text.is_empty() => {
+        Some(YamlValue::Scalar(text)) if !text.is_empty() => {
             Some(Part::Text(format!("{}.{key}", path.join(".")).into(), text.clone().into_bytes()))
         }
         _ => None,
@@ -91,7 +92,7 @@ fn pair(walk: &Walk<'_>, node: &Node, (_, path, certificate): &Spot) -> Option<(
             "{} has no certificate with its key: only a control plane's configuration has both",
             path.join(".")
         );
-        walk.problem(node.place, text);
+        walk.error(node.position, text);
     }
     certificate.zip(key)
 }

@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{Failure, Stage};
 use tokio::sync::watch;
 
@@ -48,7 +48,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Dialling<Speaker> {
     /// [`Trouble`]: why there is no connection, or which stage the dial had reached at `until`.
     pub(super) async fn joined<F: Future<Output = Result<Speaker, Trouble>> + Send + 'static>(
         &self,
-        until: Instant,
+        until: AwakeInstant,
         dial: impl FnOnce(Arc<watch::Sender<Dial<Speaker>>>) -> F,
     ) -> Result<Speaker, Trouble> {
         let mut progress = {

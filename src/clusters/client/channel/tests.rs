@@ -111,7 +111,7 @@ async fn endless_bytes_end_at_the_deadline_or_before() {
         }
     })
     .await;
-    let begun = Instant::now();
+    let begun = AwakeInstant::now();
     assert!(bench.member(server.address).status(DEADLINE).await.is_err());
     defib_harness::nightly_time_limit(begun.elapsed(), DEADLINE + Duration::from_millis(400));
 }
@@ -176,12 +176,12 @@ async fn a_held_connection_that_was_closed_is_dialled_anew() {
     let server = Server::tls(bench.acceptor(), async |stream| drop(stream)).await;
     let config = Files::new(&bench.authority.credential(bench.folder.path())).client_config().unwrap();
     let held = Held::new(server.address);
-    held.connect(Arc::clone(&config), Instant::now() + DEADLINE).await.unwrap();
-    let (address, until) = (server.address, Instant::now() + Duration::from_secs(10));
+    held.connect(Arc::clone(&config), AwakeInstant::now() + DEADLINE).await.unwrap();
+    let (address, until) = (server.address, AwakeInstant::now() + Duration::from_secs(10));
     drop(server);
     // Its port closes a little later, and resets whoever has connected meanwhile.
     while !TcpStream::connect(address).await.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
-        assert!(Instant::now() < until);
+        assert!(AwakeInstant::now() < until);
     }
     let asked = held.ask(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |channel| async { maintenance(channel).await });
     assert_eq!(asked.await, Err(Failure::Refused.into()));
@@ -207,9 +207,9 @@ async fn all_who_want_a_connection_share_one_dial_which_outlives_the_first() {
     let ask = || held.ask(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |_| ready(Ok(())));
     let late = Err(Failure::Timeout(Stage::Handshake).into());
     assert_eq!(tokio::join!(ask(), ask(), ask()), (late.clone(), late.clone(), late));
-    let until = Instant::now() + Duration::from_secs(10);
+    let until = AwakeInstant::now() + Duration::from_secs(10);
     while ask().await.is_err() {
-        assert!(Instant::now() < until);
+        assert!(AwakeInstant::now() < until);
     }
     assert_eq!(dials.load(std::sync::atomic::Ordering::SeqCst), 1);
 }
@@ -227,7 +227,7 @@ async fn silence_on_a_held_connection_does_not_hide_that_nobody_listens() {
     });
     let config = Files::new(&bench.authority.credential(bench.folder.path())).client_config().unwrap();
     let held = Held::new(address);
-    held.connect(Arc::clone(&config), Instant::now() + DEADLINE).await.unwrap();
+    held.connect(Arc::clone(&config), AwakeInstant::now() + DEADLINE).await.unwrap();
     let asked = held.ask(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |channel| async { maintenance(channel).await });
     assert_eq!(asked.await, Err(Failure::Refused.into()));
     serve.abort();
@@ -263,7 +263,7 @@ async fn the_end_of_an_idle_connection_is_told_at_once_and_once() {
     .await;
     let config = Files::new(&bench.authority.credential(bench.folder.path())).client_config().unwrap();
     let (held, mut rung) = reporting(server.address);
-    held.connect(config, Instant::now() + Duration::from_secs(5)).await.unwrap();
+    held.connect(config, AwakeInstant::now() + Duration::from_secs(5)).await.unwrap();
     assert!(rung.try_recv().is_err());
     end.send(true).unwrap();
     tokio::time::timeout(Duration::from_secs(5), rung.recv()).await.unwrap().unwrap();
@@ -281,7 +281,7 @@ async fn a_connection_that_we_let_go_of_is_no_news() {
     .await;
     let config = Files::new(&bench.authority.credential(bench.folder.path())).client_config().unwrap();
     let (held, mut rung) = reporting(server.address);
-    held.connect(config, Instant::now() + Duration::from_secs(5)).await.unwrap();
+    held.connect(config, AwakeInstant::now() + Duration::from_secs(5)).await.unwrap();
     drop(held);
     let rung = tokio::time::timeout(Duration::from_secs(5), rung.recv()).await;
     assert!(rung.unwrap().is_none(), "the function is dropped with the connection, uncalled");

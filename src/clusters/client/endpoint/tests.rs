@@ -144,6 +144,6 @@ async fn a_dns_name_is_resolved_and_a_name_of_a_node_has_no_holder() {
 async fn of_several_addresses_the_first_that_accepts_a_connection_is_used() {
     let server = Server::tcp(async |_| {}).await;
     let addresses = [defib_harness::reserve_address(), server.address];
-    let stream = dial_first(&addresses, Instant::now() + Duration::from_secs(20)).await.unwrap();
+    let stream = dial_first(&addresses, AwakeInstant::now() + Duration::from_secs(20)).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), server.address);
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
 use tonic::{Code, Status};
 
@@ -17,7 +17,7 @@ impl Member {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub async fn compact(&self, until: Instant) -> Result<i64, Trouble> {
+    pub async fn compact(&self, until: AwakeInstant) -> Result<i64, Trouble> {
         self.ask(left(until), |client| async move {
             let mut kv = client.kv_client();
             let newest = kv.get(KEY, Some(GetOptions::new().with_count_only())).await.map_err(status_of)?;
@@ -36,7 +36,7 @@ impl Member {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub async fn defragment(&self, until: Instant) -> Result<(), Trouble> {
+    pub async fn defragment(&self, until: AwakeInstant) -> Result<(), Trouble> {
         self.ask(left(until), |client| async move {
             client.maintenance_client().defragment().await.map(drop).map_err(status_of)
         })
@@ -47,7 +47,7 @@ impl Member {
     ///
     /// # Errors
     /// [`Trouble`], also if this member is not the leader.
-    pub async fn move_leader(&self, to: u64, until: Instant) -> Result<(), Trouble> {
+    pub async fn move_leader(&self, to: u64, until: AwakeInstant) -> Result<(), Trouble> {
         self.ask(left(until), |client| async move {
             client.maintenance_client().move_leader(to).await.map(drop).map_err(status_of)
         })
@@ -59,7 +59,7 @@ impl Member {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub async fn remove(&self, id: u64, until: Instant) -> Result<(), Trouble> {
+    pub async fn remove(&self, id: u64, until: AwakeInstant) -> Result<(), Trouble> {
         self.ask(left(until), |client| async move {
             match client.cluster_client().member_remove(id).await.map_err(status_of) {
                 Err(status) if status.code() == Code::NotFound => Ok(()),
@@ -73,7 +73,7 @@ impl Member {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub async fn disarm_corrupt(&self, id: u64, until: Instant) -> Result<(), Trouble> {
+    pub async fn disarm_corrupt(&self, id: u64, until: AwakeInstant) -> Result<(), Trouble> {
         self.ask(left(until), |client| async move {
             let mut of = AlarmOptions::new();
             of.with_member(id);
@@ -87,7 +87,7 @@ impl Member {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub async fn disarm_no_space(&self, until: Instant) -> Result<usize, Trouble> {
+    pub async fn disarm_no_space(&self, until: AwakeInstant) -> Result<usize, Trouble> {
         self.ask(left(until), |client| async move {
             let mut maintenance = client.maintenance_client();
             let raised = maintenance.alarm(AlarmAction::Get, AlarmType::Nospace, None).await;
@@ -111,6 +111,6 @@ fn is_compacted(status: &Status) -> bool {
     status.code() == Code::OutOfRange && status.message().contains("compacted")
 }
 
-fn left(until: Instant) -> Duration {
-    until.saturating_duration_since(Instant::now())
+fn left(until: AwakeInstant) -> Duration {
+    until.saturating_duration_since(AwakeInstant::now())
 }

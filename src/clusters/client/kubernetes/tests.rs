@@ -151,7 +151,7 @@ async fn answer_all(mut stream: TlsStream<TcpStream>, with: &[u8]) {
 }
 
 async fn failure(client: &Kubernetes, within: Duration) -> Failure {
-    match client.get("/readyz", Instant::now() + within).await {
+    match client.get("/readyz", AwakeInstant::now() + within).await {
         Err(Trouble::Failed(failure)) => failure,
         other => panic!("not a failure: {other:?}"),
     }
@@ -194,10 +194,10 @@ async fn a_token_goes_with_every_question() {
     let (address, count) = world.serve(heard).await;
     let client = Kubernetes::new(address, Arc::new(Kept::new(Token(Files::new(&world.credential())))));
     for _ in 0..2 {
-        assert_eq!(client.get("/readyz", Instant::now() + LONG).await.unwrap().status, 200);
+        assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG).await.unwrap().status, 200);
     }
     assert_eq!(count.load(Ordering::SeqCst), 1, "the connection is held");
-    let without = world.client(address).get("/readyz", Instant::now() + LONG).await;
+    let without = world.client(address).get("/readyz", AwakeInstant::now() + LONG).await;
     assert!(matches!(without, Err(Trouble::Unknown(Why::Unauthorized(_)))), "{without:?}");
 }
 
@@ -227,7 +227,7 @@ async fn a_slow_drip_ends_at_the_deadline() {
     };
     let world = World::new();
     let (address, _) = world.serve(drip).await;
-    let began = Instant::now();
+    let began = AwakeInstant::now();
     assert_eq!(failure(&world.client(address), SHORT).await, Failure::Timeout(Stage::Response));
     defib_harness::nightly_time_limit(began.elapsed(), SHORT * 3);
 }
@@ -313,12 +313,12 @@ async fn a_refused_credential_leaves_the_server_unknown() {
     let refused = b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 2\r\n\r\nno";
     let (address, _) = world.serve(async |stream| answer_all(stream, refused).await).await;
     let unauthorized = |trouble| matches!(trouble, Err(Trouble::Unknown(Why::Unauthorized(_))));
-    assert!(unauthorized(world.client(address).get("/livez", Instant::now() + LONG).await));
+    assert!(unauthorized(world.client(address).get("/livez", AwakeInstant::now() + LONG).await));
 
     // Only clients of another CA are accepted. With TLS 1.3 the refusal comes after the handshake.
     let (address, _) =
         serve(world.acceptor(local(), Some(&World::new())), async |stream| answer_all(stream, OK).await).await;
-    let answer = world.client(address).get("/livez", Instant::now() + LONG).await;
+    let answer = world.client(address).get("/livez", AwakeInstant::now() + LONG).await;
     assert!(unauthorized(answer.clone()), "{answer:?}");
 }
 
@@ -329,14 +329,14 @@ async fn a_credential_that_cannot_be_read_is_our_own_side_until_it_can() {
     let client = world.client(address);
     let (key, away) = (world.folder.path().join("key.pem"), world.folder.path().join("away.pem"));
     std::fs::rename(&key, &away).unwrap();
-    let answer = client.get("/livez", Instant::now() + LONG).await;
+    let answer = client.get("/livez", AwakeInstant::now() + LONG).await;
     assert!(matches!(&answer, Err(Trouble::Unknown(Why::OwnSide(text))) if text.contains("key.pem")), "{answer:?}");
     std::fs::rename(&away, &key).unwrap();
     // For a moment the earlier reading still serves.
-    let until = Instant::now() + LONG;
+    let until = AwakeInstant::now() + LONG;
     let answer = loop {
-        match client.get("/livez", Instant::now() + LONG).await {
-            Err(Trouble::Unknown(Why::OwnSide(_))) if Instant::now() < until => tokio::task::yield_now().await,
+        match client.get("/livez", AwakeInstant::now() + LONG).await {
+            Err(Trouble::Unknown(Why::OwnSide(_))) if AwakeInstant::now() < until => tokio::task::yield_now().await,
             answer => break answer,
         }
     };
@@ -349,7 +349,7 @@ async fn the_connection_is_held_and_dialled_anew_when_it_was_closed() {
     let (address, count) = world.serve(async |stream| answer_all(stream, OK).await).await;
     let client = world.client(address);
     for _ in 0..3 {
-        let answer = client.get("/livez", Instant::now() + LONG).await.unwrap();
+        let answer = client.get("/livez", AwakeInstant::now() + LONG).await.unwrap();
         assert_eq!((answer.status, answer.body.as_str()), (200, "ok"));
     }
     assert_eq!(count.load(Ordering::SeqCst), 1);
@@ -362,7 +362,7 @@ async fn the_connection_is_held_and_dialled_anew_when_it_was_closed() {
     let (address, count) = world.serve(one_each).await;
     let client = world.client(address);
     for asked in 1..=3 {
-        assert_eq!(client.get("/livez", Instant::now() + LONG).await.unwrap().status, 200);
+        assert_eq!(client.get("/livez", AwakeInstant::now() + LONG).await.unwrap().status, 200);
         assert_eq!(count.load(Ordering::SeqCst), asked);
         let closed = async {
             while client.held().as_ref().is_some_and(Connection::is_open) {
@@ -387,7 +387,7 @@ async fn a_held_connection_does_not_hide_that_nobody_listens_any_more() {
         while stream.read_u8().await.is_ok() {}
     });
     let client = world.client(address);
-    assert_eq!(client.get("/livez", Instant::now() + LONG).await.unwrap().status, 200);
+    assert_eq!(client.get("/livez", AwakeInstant::now() + LONG).await.unwrap().status, 200);
     assert_eq!(failure(&client, CONNECT_WITHIN + Duration::from_millis(500)).await, Failure::Refused);
 }
 
@@ -446,7 +446,7 @@ async fn a_vip_that_is_lost_while_its_answer_is_waited_for_is_told_before_the_wa
         let mut stream = acceptor.accept(stream).await.unwrap();
         while stream.read_u8().await.is_ok() {}
     });
-    let began = Instant::now();
+    let began = AwakeInstant::now();
     let deadlines = Deadlines { sign: LONG, whole: NEVER };
     let seen = poll::vip::poll(&world.endpoint(address), ProbeKind::Vip, deadlines).await;
     assert_eq!(seen, Seen::Unhealthy(Failure::Refused));
@@ -482,7 +482,7 @@ async fn the_end_of_a_held_connection_is_told_though_nothing_is_asked() {
     };
     let (address, _) = world.serve(one_each).await;
     let (client, count) = reporting(&world, address);
-    assert_eq!(client.get("/readyz", Instant::now() + LONG).await.unwrap().status, 200);
+    assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG).await.unwrap().status, 200);
     rings(&count).await;
     assert_eq!(count.load(Ordering::SeqCst), 1);
 }
@@ -497,16 +497,16 @@ async fn an_end_that_was_announced_or_is_ours_is_no_news() {
     let (address, _) = world.serve(announced).await;
     let (client, count) = reporting(&world, address);
     for _ in 0..3 {
-        assert_eq!(client.get("/readyz", Instant::now() + LONG).await.unwrap().status, 200);
+        assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG).await.unwrap().status, 200);
     }
     assert_eq!(count.load(Ordering::SeqCst), 0);
 
     let (address, served) = world.serve(async |stream| answer_all(stream, OK).await).await;
     let (client, count) = reporting(&world, address);
-    assert_eq!(client.get("/readyz", Instant::now() + LONG).await.unwrap().status, 200);
+    assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG).await.unwrap().status, 200);
     drop(client);
     // The aborted request is gone when the next one is served.
-    assert_eq!(world.client(address).get("/readyz", Instant::now() + LONG).await.unwrap().status, 200);
+    assert_eq!(world.client(address).get("/readyz", AwakeInstant::now() + LONG).await.unwrap().status, 200);
     assert_eq!((served.load(Ordering::SeqCst), count.load(Ordering::SeqCst)), (2, 0));
 }
 
@@ -517,7 +517,7 @@ async fn too_many_requests_tell_how_long_to_rest() {
     let (address, _) = world.serve(async |stream| answer_all(stream, busy).await).await;
     let client = world.client(address);
     assert_eq!(client.asked_for_rest(), None);
-    assert_eq!(client.get("/readyz", Instant::now() + LONG).await.unwrap().status, 429);
+    assert_eq!(client.get("/readyz", AwakeInstant::now() + LONG).await.unwrap().status, 429);
     assert_eq!(client.asked_for_rest(), Some(Duration::from_secs(3)));
 }
 
@@ -542,7 +542,7 @@ async fn one_that_waits_for_its_store_lives_and_one_that_is_silent_is_told_by_it
 
     let (address, _) = world.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
     let deadlines = Deadlines { sign: Duration::from_millis(600), whole: NEVER };
-    let began = Instant::now();
+    let began = AwakeInstant::now();
     let seen = poll::apiserver::poll(&world.client(address), ProbeKind::Apiserver, deadlines).await;
     assert_eq!(seen, Seen::Unhealthy(Failure::Timeout(Stage::Response)));
     defib_harness::nightly_time_limit(began.elapsed(), LONG / 2);
@@ -563,7 +563,7 @@ async fn one_that_falls_silent_while_its_store_is_waited_for_is_told_before_the_
     let world = World::new();
     let sign = Duration::from_millis(600);
     let (address, _) = world.serve(lives_once).await;
-    let began = Instant::now();
+    let began = AwakeInstant::now();
     let deadlines = Deadlines { sign, whole: NEVER };
     let seen = poll::apiserver::poll(&world.client(address), ProbeKind::Apiserver, deadlines).await;
     assert_eq!(seen, Seen::Unhealthy(Failure::Timeout(Stage::Response)));
@@ -608,14 +608,14 @@ async fn a_kept_connection_that_turns_out_to_be_closed_is_no_news_and_silence_on
     let client = world.client(address);
     let mut kept = None;
     for _ in 0..2 {
-        assert_eq!(client.get_over(&mut kept, "/livez", Instant::now() + LONG).await.unwrap().status, 200);
+        assert_eq!(client.get_over(&mut kept, "/livez", AwakeInstant::now() + LONG).await.unwrap().status, 200);
     }
     assert!(kept.is_some());
     assert_eq!(connections.load(Ordering::SeqCst), 2);
 
     let (address, _) = world.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
     let mut kept = None;
-    let answer = world.client(address).get_over(&mut kept, "/livez", Instant::now() + SHORT).await;
+    let answer = world.client(address).get_over(&mut kept, "/livez", AwakeInstant::now() + SHORT).await;
     assert_eq!(answer, Err(Failure::Timeout(Stage::Response).into()));
     assert!(kept.is_none());
 }
@@ -627,7 +627,7 @@ async fn a_held_connection_does_not_hide_that_the_certificate_has_expired() {
     let (address, _) = serve(world.acceptor(params, None), async |stream| answer_all(stream, OK).await).await;
     let client = world.client(address);
     crate::client::connection_age::tests::await_expiry(async || {
-        client.get("/readyz", Instant::now() + LONG).await.err()
+        client.get("/readyz", AwakeInstant::now() + LONG).await.err()
     })
     .await;
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_base::yaml::{self, Node, Value, Walk};
+use defib_base::yaml::{self, YamlNode, YamlReader, YamlValue};
 
 use crate::client::credential::{CredentialError, Given};
 use crate::client::tls::Files;
@@ -59,30 +59,34 @@ pub(crate) fn credential(file: &Path, context: Option<&str>) -> Result<Given, Cr
 fn read<T>(
     file: &Path,
     context: Option<&str>,
-    take: impl FnOnce(&Walk<'_>, &str, &Node, bool) -> Option<T>,
+    take: impl FnOnce(&YamlReader<'_>, &str, &YamlNode, bool) -> Option<T>,
 ) -> Result<T, CredentialError> {
-    let source = yaml::text(file, BYTES_MAX)?;
-    let walk = Walk::new(file, &source);
+    let source = yaml::read_text(file, BYTES_MAX)?;
+    let walk = YamlReader::new(file, &source);
     if source.trim().is_empty() {
         // talosctl leaves an empty file when somebody runs it before there is a talosconfig.
-        walk.whole(EMPTY.to_owned());
-        return Ok(walk.end(None)?);
+        walk.file_error(EMPTY.to_owned());
+        return Ok(walk.finish(None)?);
     }
     let taken = yaml::parse(&walk).and_then(|root| {
         let (name, chosen, only) = chosen(&walk, &root, context)?;
         take(&walk, name, chosen, only)
     });
-    Ok(walk.end(taken)?)
+    Ok(walk.finish(taken)?)
 }
 
 /// The wanted context with its name.
-fn chosen<'n>(walk: &Walk<'_>, root: &'n Node, wanted: Option<&'n str>) -> Option<(&'n str, &'n Node, bool)> {
+fn chosen<'n>(
+    walk: &YamlReader<'_>,
+    root: &'n YamlNode,
+    wanted: Option<&'n str>,
+) -> Option<(&'n str, &'n YamlNode, bool)> {
     let contexts = match said(walk, root, "a talosconfig", "contexts")? {
         Some(contexts) => walk.entries(contexts, "contexts")?,
         None => &[],
     };
     if contexts.is_empty() {
-        walk.whole(EMPTY.to_owned());
+        walk.file_error(EMPTY.to_owned());
         return None;
     }
     let current = said(walk, root, "a talosconfig", "context")?;
@@ -101,72 +105,72 @@ fn chosen<'n>(walk: &Walk<'_>, root: &'n Node, wanted: Option<&'n str>) -> Optio
     match wanted.map(|wanted| (wanted, contexts.iter().find(|entry| entry.key == wanted))) {
         Some((name, Some(entry))) => return Some((name, &entry.value, contexts.len() == 1)),
         Some((name, None)) => {
-            let place = current.map_or(root.place, |current| current.place);
-            walk.problem(place, format!("there is no context {} in it; {way_out}", yaml::quoted(name)));
+            let place = current.map_or(root.position, |current| current.position);
+            walk.error(place, format!("there is no context {} in it; {way_out}", yaml::quote_value(name)));
         }
-        None => walk.problem(root.place, format!("no context is the current one; {way_out}")),
+        None => walk.error(root.position, format!("no context is the current one; {way_out}")),
     }
     None
 }
 
 /// Some contexts log in without a certificate, which defib cannot.
-fn by_certificate(walk: &Walk<'_>, name: &str, context: &Node) -> Option<()> {
+fn by_certificate(walk: &YamlReader<'_>, name: &str, context: &YamlNode) -> Option<()> {
     let entries = walk.entries(context, "the context")?;
-    let has = |key: &str| entries.iter().any(|entry| entry.key == key && !matches!(entry.value.value, Value::Nothing));
+    let has = |key: &str| entries.iter().any(|entry| entry.key == key && !matches!(entry.value.value, YamlValue::Null));
     if has("auth") && !has("crt") {
         let text = format!(
             "the context {} has no certificate: it logs in through Omni, as a person; \
              `omnictl talosconfig --break-glass --cluster NAME --merge=false FILE` writes one that needs neither. \
              Omni must allow that, and then marks the cluster as tainted",
-            yaml::quoted(name)
+            yaml::quote_value(name)
         );
-        walk.problem(context.place, text);
+        walk.error(context.position, text);
         return None;
     }
     Some(())
 }
 
 /// The endpoints of a context. Wrong values among them are ignored, because the credential does not depend on them.
-fn endpoints(context: &Node) -> Vec<String> {
+fn endpoints(context: &YamlNode) -> Vec<String> {
     // `target` is the older key, from when there was only one endpoint.
     texts(context, &["endpoints", "target"])
 }
 
 /// The texts under these keys, each alone or in a list.
-fn texts(context: &Node, keys: &[&str]) -> Vec<String> {
-    let Value::Map(entries) = &context.value else { return Vec::new() };
+fn texts(context: &YamlNode, keys: &[&str]) -> Vec<String> {
+    let YamlValue::Map(entries) = &context.value else { return Vec::new() };
     let texts = |key: &str| match entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value.value) {
-        Some(Value::List(items)) => items.iter().map(|item| &item.value).collect(),
+        Some(YamlValue::List(items)) => items.iter().map(|item| &item.value).collect(),
         Some(value) => vec![value],
         None => Vec::new(),
     };
     let all = keys.iter().flat_map(|key| texts(key));
-    let text = |value: &Value| match value {
-        Value::Text(text) if !text.trim().is_empty() => Some(text.trim().to_owned()),
+    let text = |value: &YamlValue| match value {
+        YamlValue::Scalar(text) if !text.trim().is_empty() => Some(text.trim().to_owned()),
         _ => None,
     };
     all.filter_map(text).collect()
 }
 
 /// A PEM text in base64.
-fn pem(walk: &Walk<'_>, context: &Node, key: &str) -> Option<Vec<u8>> {
+fn pem(walk: &YamlReader<'_>, context: &YamlNode, key: &str) -> Option<Vec<u8>> {
     let Some(node) = said(walk, context, "the context", key)? else {
-        walk.problem(context.place, format!("the context needs a {key:?}"));
+        walk.error(context.position, format!("the context needs a {key:?}"));
         return None;
     };
     let packed: String = walk.text(node, key)?.split_whitespace().collect();
     let bytes = STANDARD.decode(packed).ok();
     if bytes.is_none() {
-        walk.problem(node.place, format!("{key} is not base64"));
+        walk.error(node.position, format!("{key} is not base64"));
     }
     bytes
 }
 
 /// The value of a key. The inner None: the key is missing, null or `""`, which talosctl treats alike. Unknown keys are
 /// ignored, because the file is talosctl's.
-fn said<'n>(walk: &Walk<'_>, map: &'n Node, what: &str, key: &str) -> Option<Option<&'n Node>> {
+fn said<'n>(walk: &YamlReader<'_>, map: &'n YamlNode, what: &str, key: &str) -> Option<Option<&'n YamlNode>> {
     walk.entries(map, what)?;
-    Some(map.said(key))
+    Some(map.get(key))
 }
 
 #[cfg(test)]

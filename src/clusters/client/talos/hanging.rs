@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use defib_base::awake::timeout;
+use defib_base::awake_time::timeout;
 use defib_engine::observation::Filesystem;
 use tokio::sync::OwnedMutexGuard;
 use tonic::{Code, Status};

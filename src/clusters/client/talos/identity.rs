@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{Failure, Identity, Stage};
 
 use super::link::Link;
@@ -24,7 +24,7 @@ impl Talos {
     /// # Errors
     /// [`ReadError`].
     pub async fn identity(&self, deadline: Duration) -> Result<Identity, ReadError> {
-        let until = Instant::now() + deadline;
+        let until = AwakeInstant::now() + deadline;
         let config = self.credential.client_config(until).await?;
         let (channel, shown) = self.held.apart(&config, until).await?;
         let link = self.link(channel);
@@ -62,7 +62,7 @@ impl Talos {
     }
 
     /// Checks that the machine at the other end of this connection is the intended one, if its name is configured.
-    pub(super) async fn is_meant(&self, link: &Link, until: Instant) -> Result<(), ActError> {
+    pub(super) async fn is_meant(&self, link: &Link, until: AwakeInstant) -> Result<(), ActError> {
         let Some(meant) = &self.name else { return Ok(()) };
         let asked = timeout_at(until, content::<HostnameStatus>(link.clone(), HOST_NAME)).await;
         let host = asked.map_err(|_| silent()).and_then(told::<HostnameStatus>);

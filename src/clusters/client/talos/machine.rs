@@ -10,7 +10,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib_base::awake::{Elapsed, timeout};
+use defib_base::awake_time::{TimeoutError, timeout};
 use defib_engine::observation::{CpuTimes, Disk, TalosMachine};
 use tonic::Status;
 
@@ -145,7 +145,7 @@ fn offset(machine: Timestamp, now: Duration, took: Duration) -> Option<(i64, u64
 }
 
 /// None if the machine refused or did not answer in time. A failed connection stays an error.
-fn told<T>(answer: Result<Result<T, Status>, Elapsed>) -> Result<Option<T>, Status> {
+fn told<T>(answer: Result<Result<T, Status>, TimeoutError>) -> Result<Option<T>, Status> {
     match answer {
         Ok(Ok(answer)) => Ok(Some(answer)),
         Ok(Err(status)) if std::error::Error::source(&status).is_some() => Err(status),

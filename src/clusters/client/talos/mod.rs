@@ -29,7 +29,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_engine::action::{HEARD_WITHIN, RebootMode};
 use defib_engine::observation::{
     Container, EtcdMember, EtcdMembers, EtcdStatus, Failure, Service, Stage, TalosServices,
@@ -367,7 +367,7 @@ impl Talos {
     }
 
     /// The roles of our own certificate. Empty if it cannot be read.
-    pub async fn roles(&self, until: awake::Instant) -> Vec<String> {
+    pub async fn roles(&self, until: awake_time::AwakeInstant) -> Vec<String> {
         self.credential.look(until).await.holds.groups
     }
 
@@ -378,7 +378,7 @@ impl Talos {
         deadline: Duration,
         call: impl FnOnce(MachineServiceClient<Link>) -> F,
     ) -> Result<T, ActError> {
-        let now = awake::Instant::now();
+        let now = awake_time::AwakeInstant::now();
         let until = now + deadline;
         let connect_by = until.min(now + send_before.saturating_duration_since(Instant::now()));
         let config = self.credential.client_config(connect_by).await.map_err(ActError::NotSent)?;
@@ -448,7 +448,7 @@ fn on_its_own<T: Send + 'static>(
     within: Duration,
     call: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> impl Future<Output = Result<T, Status>> {
-    let call = tokio::spawn(awake::timeout(within, call));
+    let call = tokio::spawn(awake_time::timeout(within, call));
     async move {
         let late = |_| Err(Status::deadline_exceeded("no answer"));
         let gone = |error: tokio::task::JoinError| Err(Status::unknown(error.to_string()));

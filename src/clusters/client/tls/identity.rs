@@ -5,7 +5,7 @@
 //! puts that certificate first. It reads the kind of a key from the key itself, as Go does, because labels differ from
 //! program to program. A certificate needs no extension: openssl adds none by default.
 
-use defib_base::pem::Block;
+use defib_base::pem::PemBlock;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -31,7 +31,7 @@ pub(super) enum Misfit {
 }
 
 /// The certificates, the one that fits the key first, and the key.
-pub(super) fn pair(mut chain: Vec<CertificateDer<'static>>, blocks: Vec<Block>) -> Result<CertifiedKey, Misfit> {
+pub(super) fn pair(mut chain: Vec<CertificateDer<'static>>, blocks: Vec<PemBlock>) -> Result<CertifiedKey, Misfit> {
     let mut misfit = Misfit::NoKey;
     for block in blocks.into_iter().filter(|block| block.label.ends_with("PRIVATE KEY")).take(KEYS_MAX) {
         let key = match key(block) {
@@ -61,7 +61,7 @@ pub(super) fn pair(mut chain: Vec<CertificateDer<'static>>, blocks: Vec<Block>) 
     Err(misfit)
 }
 
-fn key(block: Block) -> Result<PrivateKeyDer<'static>, Misfit> {
+fn key(block: PemBlock) -> Result<PrivateKeyDer<'static>, Misfit> {
     if block.encrypted {
         return Err(Misfit::Encrypted);
     }

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use defib_base::file::{self, Stamp};
-use defib_base::pem::{self, Block, PemError};
+use defib_base::file::{self, FileStamp};
+use defib_base::pem::{self, PemBlock, PemError};
 use rustls::pki_types::CertificateDer;
 
 use super::{BYTES_MAX, TlsError};
@@ -28,9 +28,9 @@ impl Part {
     }
 
     /// The stamp that shows whether the file has changed. None for a text in memory.
-    pub(super) fn stamp(&self) -> Result<Option<Stamp>, TlsError> {
+    pub(super) fn stamp(&self) -> Result<Option<FileStamp>, TlsError> {
         let Part::File(file) = self else { return Ok(None) };
-        file::stamp(file).map(Some).map_err(|source| TlsError::Read { file: file.clone(), source })
+        file::file_stamp(file).map(Some).map_err(|source| TlsError::Read { file: file.clone(), source })
     }
 
     fn bytes(&self) -> Result<Vec<u8>, TlsError> {
@@ -38,7 +38,7 @@ impl Part {
             Part::Text(_, text) => return Ok(text.clone()),
             Part::File(file) => file.clone(),
         };
-        match file::read(&file, BYTES_MAX) {
+        match file::read_limited(&file, BYTES_MAX) {
             Err(source) => Err(TlsError::Read { file, source }),
             Ok(bytes) if bytes.len() as u64 > BYTES_MAX => Err(TlsError::TooLarge(file)),
             Ok(bytes) => Ok(bytes),
@@ -46,9 +46,9 @@ impl Part {
     }
 
     /// Every block of PEM in the text.
-    pub(super) fn blocks(&self) -> Result<Vec<Block>, TlsError> {
-        pem::blocks(&self.bytes()?).map_err(|source| match source {
-            PemError::Nothing => TlsError::NotPem(self.place().clone()),
+    pub(super) fn blocks(&self) -> Result<Vec<PemBlock>, TlsError> {
+        pem::parse_blocks(&self.bytes()?).map_err(|source| match source {
+            PemError::NoBlocks => TlsError::NotPem(self.place().clone()),
             PemError::Binary => TlsError::Binary(self.place().clone()),
             source => TlsError::Broken { file: self.place().clone(), source },
         })
@@ -61,11 +61,12 @@ impl Part {
             if block.label.ends_with("CERTIFICATE") { found.push(block) } else { others.push(block) }
         }
         if found.is_empty() {
-            let holds = pem::labels(&others);
+            let holds = pem::join_labels(&others);
             return Err(TlsError::Without { file: self.place().clone(), what: "certificate", holds });
         }
-        let understood =
-            |block: Block| certificate::validity(&block.content).is_some().then(|| CertificateDer::from(block.content));
+        let understood = |block: PemBlock| {
+            certificate::validity(&block.content).is_some().then(|| CertificateDer::from(block.content))
+        };
         let all: Option<Vec<_>> = found.into_iter().map(understood).collect();
         all.ok_or_else(|| TlsError::BadCertificate(self.place().clone()))
     }

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_engine::action::{PRIORITY_UNITS, VmAt, VmDeed};
 use defib_engine::record::Outcome;
 
@@ -72,7 +72,7 @@ impl Machine<'_> {
     }
 
     async fn status(&self) -> Result<VmStatus, Outcome> {
-        self.there(self.hypervisor.vm(self.vm, awake::Instant::now() + self.deadline).await)
+        self.there(self.hypervisor.vm(self.vm, awake_time::AwakeInstant::now() + self.deadline).await)
     }
 
     /// Resets only a running machine, because a paused one would stay paused afterwards.
@@ -93,7 +93,7 @@ impl Machine<'_> {
 
     /// The outcome has the old value, and the command that restores it.
     async fn prioritise(&self) -> Result<String, Outcome> {
-        let config = self.hypervisor.vm_config(self.vm, awake::Instant::now() + self.deadline).await;
+        let config = self.hypervisor.vm_config(self.vm, awake_time::AwakeInstant::now() + self.deadline).await;
         let (id, config) = (self.vm.id, self.there(config)?);
         if config.cpu_units.is_some_and(|units| units >= PRIORITY_UNITS) {
             return Err(Outcome::Failed(format!("nothing was sent: VM {id} has cpuunits {PRIORITY_UNITS} or more")));

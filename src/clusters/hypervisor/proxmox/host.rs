@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{BegunTask, DefibPlace, Failure, GuestUse, HostTask, HypervisorHost, Obeys, Why};
 
 use super::api::{self, Allowed, GuestKind, HostStatus, Vm};
@@ -57,8 +57,8 @@ pub(super) struct HostLook {
 
 impl Guest {
     /// The host beneath the node.
-    pub(super) async fn host(&self, closely: bool, until: Instant) -> Result<HypervisorHost, Trouble> {
-        let now = Instant::now();
+    pub(super) async fn host(&self, closely: bool, until: AwakeInstant) -> Result<HypervisorHost, Trouble> {
+        let now = AwakeInstant::now();
         // The last quarter of the time is for the host's own address.
         let (last, until) = (until, now + until.saturating_duration_since(now) * 3 / 4);
         let round = self.datacenter.round(closely, until).await.map_err(|trouble| self.of_endpoints(trouble))?;
@@ -110,7 +110,7 @@ impl Guest {
         round: &Round,
         name: &str,
         closely: bool,
-        until: Instant,
+        until: AwakeInstant,
     ) -> Result<HostLook, Trouble> {
         let beneath = &self.datacenter;
         let hosts = || beneath.hosts.lock().unwrap_or_else(PoisonError::into_inner);
@@ -123,7 +123,7 @@ impl Guest {
             if !round.is_busy(name) {
                 return Default::default();
             }
-            let until = until.min(Instant::now() + BUSY_WITHIN);
+            let until = until.min(AwakeInstant::now() + BUSY_WITHIN);
             tokio::join!(beneath.pressure(round, name, until), beneath.background(name, until))
         };
         let (status, tasks, rights, (pressure, (background, scanned_pool))) =
@@ -146,7 +146,7 @@ impl Guest {
             pressure,
             defib: own::place(round, name, &identities),
         };
-        hosts().insert(name.to_owned(), (Instant::now(), look.clone()));
+        hosts().insert(name.to_owned(), (AwakeInstant::now(), look.clone()));
         Ok(look)
     }
 }
@@ -154,7 +154,7 @@ impl Guest {
 impl Datacenter {
     /// How long the guests with the highest use wait for a processor. defib asks about one after the other, because a
     /// QEMU that hangs blocks a worker process of its host's API for 3 s.
-    async fn pressure(&self, round: &Round, host: &str, until: Instant) -> BTreeMap<u64, f64> {
+    async fn pressure(&self, round: &Round, host: &str, until: AwakeInstant) -> BTreeMap<u64, f64> {
         let mut told = BTreeMap::new();
         for (_, guest) in users(round, host).iter().filter(|(_, guest)| guest.kind == GuestKind::Vm) {
             let Ok(looked) = self.client.vm(Vm { host, id: guest.id }, until).await else { break };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{Failure, Stage};
 use tokio::task::JoinSet;
 
@@ -28,7 +28,7 @@ const READ_AGAIN_AFTER: Duration = Duration::from_secs(10 * 60);
 /// The parts of a machine's configuration that defib uses.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
-    read: Instant,
+    read: AwakeInstant,
     pub(super) uuid: Option<String>,
     /// Its share of the processors. None: the default share.
     pub(super) cpu_units: Option<u64>,
@@ -42,13 +42,13 @@ pub(super) type Identities = BTreeMap<u64, Identity>;
 impl Identity {
     fn of(config: &VmConfig, own: &Own) -> Identity {
         let (uuid, cpu_units, runs_defib) = (config.uuid.clone(), config.cpu_units, own.is(config));
-        Identity { read: Instant::now(), uuid, cpu_units, runs_defib }
+        Identity { read: AwakeInstant::now(), uuid, cpu_units, runs_defib }
     }
 }
 
 impl Datacenter {
     /// The identities of all machines, as far as they could be read by `until`.
-    pub(super) async fn identities(&self, round: &Round, until: Instant) -> Result<Identities, Trouble> {
+    pub(super) async fn identities(&self, round: &Round, until: AwakeInstant) -> Result<Identities, Trouble> {
         let silent = |_| Trouble::from(Failure::Timeout(Stage::Response));
         let mut known = timeout_at(until, self.identities.lock()).await.map_err(silent)?;
         let own = self.own.get_or_init(Own::read);
@@ -73,7 +73,7 @@ impl Datacenter {
                 Ok(Some(config)) => drop(known.insert(id, Identity::of(&config, own))),
                 // The machine is moving.
                 Ok(None) => {}
-                Err(_) if Instant::now() < until => {}
+                Err(_) if AwakeInstant::now() < until => {}
                 Err(_) => break,
             }
         }
@@ -81,7 +81,7 @@ impl Datacenter {
     }
 
     /// Takes a configuration that was read again.
-    pub(super) async fn learn(&self, id: u64, config: &VmConfig, until: Instant) {
+    pub(super) async fn learn(&self, id: u64, config: &VmConfig, until: AwakeInstant) {
         if let Ok(mut known) = timeout_at(until, self.identities.lock()).await {
             known.insert(id, Identity::of(config, self.own.get_or_init(Own::read)));
         }
@@ -90,7 +90,7 @@ impl Datacenter {
 
 impl Guest {
     /// The id of this node's machine.
-    pub(super) async fn id(&self, round: &Round, closely: bool, until: Instant) -> Result<u64, Trouble> {
+    pub(super) async fn id(&self, round: &Round, closely: bool, until: AwakeInstant) -> Result<u64, Trouble> {
         let uuid = self.uuid(closely, until).await;
         let all = self.datacenter.identities(round, until).await?;
         let has_uuid = |id: u64| all.get(&id).and_then(|one| one.uuid.as_ref());
@@ -121,7 +121,7 @@ impl Guest {
         uuid: &str,
         all: &BTreeMap<u64, Identity>,
         round: &Round,
-        until: Instant,
+        until: AwakeInstant,
     ) -> Result<u64, Trouble> {
         let found: Vec<u64> =
             all.iter().filter(|(_, one)| one.uuid.as_deref() == Some(uuid)).map(|(id, _)| *id).collect();
@@ -149,7 +149,7 @@ impl Guest {
     }
 
     /// The error for a machine that is missing, or that defib's token may not see.
-    async fn not_found(&self, what: &str, until: Instant) -> Trouble {
+    async fn not_found(&self, what: &str, until: AwakeInstant) -> Trouble {
         let beneath = &self.datacenter;
         let lacks = beneath.client.rights(until).await.map(|(watch, _)| watch.lacks(WATCH, "/")).unwrap_or_default();
         let lacks = if lacks.is_empty() {
@@ -161,12 +161,12 @@ impl Guest {
     }
 
     /// The UUID of the node's machine: the current answer, or else the earlier one.
-    async fn uuid(&self, closely: bool, until: Instant) -> Option<String> {
+    async fn uuid(&self, closely: bool, until: AwakeInstant) -> Option<String> {
         let known = self.known().uuid.clone();
         if let Some((_, uuid)) = known.as_ref().filter(|(at, _)| !closely && at.elapsed() < CLOSE_SERVES) {
             return Some(uuid.clone());
         }
-        let within = (until.saturating_duration_since(Instant::now()) / 4).min(UUID_WITHIN);
+        let within = (until.saturating_duration_since(AwakeInstant::now()) / 4).min(UUID_WITHIN);
         let talos = match &self.node.talos {
             Some(talos) => talos.system_uuid(within).await.ok(),
             None => None,
@@ -176,7 +176,7 @@ impl Guest {
             None => self.kept_uuid(within).await,
         };
         if let Some(uuid) = &told {
-            self.known().uuid = Some((Instant::now(), uuid.clone()));
+            self.known().uuid = Some((AwakeInstant::now(), uuid.clone()));
         }
         told.or(known.map(|(_, uuid)| uuid))
     }

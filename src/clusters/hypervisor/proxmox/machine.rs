@@ -1,6 +1,6 @@
 //! A node's virtual machine, as Proxmox reports it.
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{StoppedBy, VirtualMachine, VmState};
 
 use super::api::{self, Task, Upid, Vm, VmConfig, VmStatus};
@@ -30,7 +30,7 @@ struct Look {
 
 impl Guest {
     /// The node's virtual machine.
-    pub(super) async fn machine(&self, closely: bool, until: Instant) -> Result<VirtualMachine, Trouble> {
+    pub(super) async fn machine(&self, closely: bool, until: AwakeInstant) -> Result<VirtualMachine, Trouble> {
         let round = self.datacenter.round(closely, until).await?;
         if let Some(gone) = self.unlisted(&round, until).await {
             return Ok(gone);
@@ -45,7 +45,7 @@ impl Guest {
 
     /// The machine that this node was, if Proxmox no longer lists it, although the token may see every machine and no
     /// other machine is this node now.
-    async fn unlisted(&self, round: &Round, until: Instant) -> Option<VirtualMachine> {
+    async fn unlisted(&self, round: &Round, until: AwakeInstant) -> Option<VirtualMachine> {
         let (_, last) = self.known().close.clone().filter(|(_, last)| round.machine(last.id).is_none())?;
         let (watch, _) = self.datacenter.client.rights(until).await.ok()?;
         let gone = watch.lacks(api::WATCH, "/").is_empty() && self.id(round, false, until).await.is_err();
@@ -74,7 +74,7 @@ impl Guest {
         (plain && still && calm).then_some(told)
     }
 
-    async fn closely(&self, round: &Round, id: u64, until: Instant) -> Result<VirtualMachine, Trouble> {
+    async fn closely(&self, round: &Round, id: u64, until: AwakeInstant) -> Result<VirtualMachine, Trouble> {
         let told = |round: &Round| round.machine(id).map(|guest| guest.host.clone());
         let Some(host) = told(round) else { return Err(self.moves(id)) };
         let (look, host) = match self.look(id, &host, until).await? {
@@ -100,7 +100,7 @@ impl Guest {
         if machine.state == VmState::Running {
             known.ran_on = Some(host);
         }
-        known.close = Some((Instant::now(), machine.clone()));
+        known.close = Some((AwakeInstant::now(), machine.clone()));
         Ok(machine)
     }
 
@@ -117,7 +117,7 @@ impl Guest {
 
     /// Whether defib can know what stopped the machine. It can if its token may see all tasks of the host. A missing
     /// task proves something only on the host on which the machine last ran.
-    async fn would_know(&self, machine: &VirtualMachine, until: Instant) -> bool {
+    async fn would_know(&self, machine: &VirtualMachine, until: AwakeInstant) -> bool {
         let ran_here = self.known().ran_on.as_ref() == Some(&machine.host);
         if machine.stopped_by == Some(StoppedBy::Itself) && !ran_here {
             return false;
@@ -131,7 +131,7 @@ impl Guest {
     }
 
     /// None if the machine is not on this host.
-    async fn look(&self, id: u64, host: &str, until: Instant) -> Result<Option<Look>, Trouble> {
+    async fn look(&self, id: u64, host: &str, until: AwakeInstant) -> Result<Option<Look>, Trouble> {
         let (client, vm) = (&self.datacenter.client, Vm { host, id });
         let (status, config, own, whole) = tokio::join!(
             client.vm(vm, until),

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_config as config;
 use defib_engine::observation::{HypervisorHost, VirtualMachine, Why, WorkerVm};
 use defib_engine::record::Outcome;
@@ -55,7 +55,7 @@ pub(super) struct Datacenter {
     /// Locked while the configurations of the machines are read.
     identities: Turn<Identities>,
     /// The last detailed look at each host, by name.
-    hosts: Mutex<BTreeMap<String, (Instant, HostLook)>>,
+    hosts: Mutex<BTreeMap<String, (AwakeInstant, HostLook)>>,
     /// Whether ZFS is reading a whole pool of a host, by the host's name.
     scans: Mutex<BTreeMap<String, Scan>>,
     /// The machines that are nodes, and the cluster of each.
@@ -86,7 +86,7 @@ impl Driver for Datacenter {
         name: &'a str,
         uuid: Option<&'a str>,
         closely: bool,
-        until: Instant,
+        until: AwakeInstant,
     ) -> Answer<'a, Option<WorkerVm>> {
         Box::pin(self.worker_vm(name, uuid, closely, until))
     }
@@ -112,13 +112,13 @@ struct Guest {
 #[derive(Debug, Default)]
 struct Known {
     /// The last known UUID, and when it was read.
-    uuid: Option<(Instant, String)>,
+    uuid: Option<(AwakeInstant, String)>,
     /// The machine that was found by this UUID.
     found: Option<(String, u64)>,
     /// The host on which the machine was last seen running.
     ran_on: Option<String>,
     /// The last detailed look.
-    close: Option<(Instant, VirtualMachine)>,
+    close: Option<(AwakeInstant, VirtualMachine)>,
 }
 
 impl Guest {
@@ -128,11 +128,11 @@ impl Guest {
 }
 
 impl Machine for Guest {
-    fn look(&self, closely: bool, until: Instant) -> Answer<'_, Result<VirtualMachine, Trouble>> {
+    fn look(&self, closely: bool, until: AwakeInstant) -> Answer<'_, Result<VirtualMachine, Trouble>> {
         Box::pin(self.machine(closely, until))
     }
 
-    fn look_at_host(&self, closely: bool, until: Instant) -> Answer<'_, Result<HypervisorHost, Trouble>> {
+    fn look_at_host(&self, closely: bool, until: AwakeInstant) -> Answer<'_, Result<HypervisorHost, Trouble>> {
         Box::pin(self.host(closely, until))
     }
 

@@ -49,7 +49,7 @@ impl Own {
 
 /// The first word of a small file, in lower case.
 fn word(path: &Path) -> Option<String> {
-    file::line(path).ok().map(|line| line.to_ascii_lowercase())
+    file::read_first_line(path).ok().map(|line| line.to_ascii_lowercase())
 }
 
 /// Where defib itself runs on a host. None if it does not run there.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_config as config;
 use defib_engine::observation::Why;
 
@@ -14,7 +14,7 @@ const WITHIN: Duration = Duration::from_secs(10);
 
 /// A sentence for each. If Proxmox does not answer, or refuses a token, a finding reports it.
 pub(super) async fn missing(client: &Proxmox, configured: &config::Hypervisor, vms: &[u64]) -> Vec<String> {
-    let Ok((watch, act)) = client.rights(Instant::now() + WITHIN).await else { return Vec::new() };
+    let Ok((watch, act)) = client.rights(AwakeInstant::now() + WITHIN).await else { return Vec::new() };
     let config::Hypervisor { name, proxmox } = configured;
     let sentence = |token: &str, lacks: Vec<&str>, path: &str| {
         let lacks = lacks.join(" and ");

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{Failure, Stage};
 
 use super::Datacenter;
@@ -28,25 +28,25 @@ const BUSY_ABOVE: f64 = 0.8;
 /// The last round, or why it failed.
 #[derive(Debug)]
 pub(super) struct Last {
-    asked: Instant,
-    ended: Instant,
+    asked: AwakeInstant,
+    ended: AwakeInstant,
     told: Result<Arc<Round>, Trouble>,
 }
 
 /// The answer of a Proxmox cluster.
 #[derive(Debug)]
 pub(super) struct Round {
-    asked: Instant,
+    asked: AwakeInstant,
     pub(super) resources: Resources,
     pub(super) cluster: Cluster,
     /// The uptime that each host and guest reported, and since when it has reported the same one.
-    ages: BTreeMap<String, (Duration, Instant)>,
+    ages: BTreeMap<String, (Duration, AwakeInstant)>,
 }
 
 impl Datacenter {
     /// Returns the last round if it is recent enough, else asks for a new one.
-    pub(super) async fn round(&self, closely: bool, until: Instant) -> Result<Arc<Round>, Trouble> {
-        let began = Instant::now();
+    pub(super) async fn round(&self, closely: bool, until: AwakeInstant) -> Result<Arc<Round>, Trouble> {
+        let began = AwakeInstant::now();
         let silent = |_| Trouble::from(Failure::Timeout(Stage::Response));
         let mut last = timeout_at(until, self.last.lock()).await.map_err(silent)?;
         let serves = if closely { SERVES_WAITING } else { SERVES };
@@ -59,7 +59,7 @@ impl Datacenter {
             return last.told.clone();
         }
         let before = last.as_ref().and_then(|last| last.told.as_ref().ok()).map(|round| round.ages.clone());
-        let asked = Instant::now();
+        let asked = AwakeInstant::now();
         let (resources, cluster) = tokio::join!(self.client.resources(until), self.client.cluster(until));
         let told = resources.and_then(|resources| {
             let cluster = match cluster {
@@ -69,7 +69,7 @@ impl Datacenter {
             };
             Ok(Arc::new(Round::of(resources, cluster, asked, &before.unwrap_or_default())))
         });
-        *last = Some(Last { asked, ended: Instant::now(), told: told.clone() });
+        *last = Some(Last { asked, ended: AwakeInstant::now(), told: told.clone() });
         told
     }
 }
@@ -79,8 +79,8 @@ impl Round {
     pub(super) fn of(
         resources: Resources,
         cluster: Cluster,
-        asked: Instant,
-        before: &BTreeMap<String, (Duration, Instant)>,
+        asked: AwakeInstant,
+        before: &BTreeMap<String, (Duration, AwakeInstant)>,
     ) -> Round {
         let hosts = resources.hosts.iter().map(|host| (of_host(&host.name), host.uptime));
         let guests = resources.guests.iter().map(|guest| (guest.id.to_string(), guest.uptime));

@@ -75,7 +75,7 @@ fn guest(pve: &Pve, named: Option<u64>, uuid: Option<&str>) -> Guest {
     let datacenter = Arc::new(Datacenter::new("rack1".to_owned(), pve.client()));
     let node = Node { cluster: "prod".to_owned(), name: "cp1".to_owned(), vm: named, talos: None, members: Vec::new() };
     let guest = Guest { datacenter, node, known: Mutex::default() };
-    guest.known().uuid = uuid.map(|uuid| (Instant::now(), uuid.to_owned()));
+    guest.known().uuid = uuid.map(|uuid| (AwakeInstant::now(), uuid.to_owned()));
     guest
 }
 
@@ -159,7 +159,7 @@ async fn a_machine_that_left_the_list_is_gone_only_for_a_token_that_sees_every_m
         let pve = pve_allowing(others, members, "running", rights).await;
         let guest = guest(&pve, Some(101), None);
         assert!(machine(&guest, true).await.is_err(), "a machine that defib never saw is not gone");
-        guest.known().close = Some((Instant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
+        guest.known().close = Some((AwakeInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
         assert_eq!(machine(&guest, true).await.ok().map(|machine| machine.state), state);
     }
 }
@@ -287,10 +287,10 @@ async fn a_machine_is_found_on_a_host_that_was_renamed() {
     assert_eq!(machine(&guest, true).await.unwrap().host, "pve1");
     renamed.store(true, std::sync::atomic::Ordering::Relaxed);
     let host = async || machine(&guest, true).await.map(|machine| machine.host);
-    let until = Instant::now() + WITHIN;
+    let until = AwakeInstant::now() + WITHIN;
     // The result of a round is used for a moment.
     while host().await != Ok("rack-a".to_owned()) {
-        assert!(Instant::now() < until, "{:?}", host().await);
+        assert!(AwakeInstant::now() < until, "{:?}", host().await);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -328,7 +328,7 @@ fn a_figure_whose_machine_does_not_grow_older_is_none() {
     let read =
         || -> Resources { serde_json::from_value(resources(&json!({"status": "running", "cpu": 0.5}))).unwrap() };
     let cpu = |before_s: u64, uptime_s: u64| {
-        let since = Instant::now();
+        let since = AwakeInstant::now();
         let before = BTreeMap::from([("101".to_owned(), (Duration::from_secs(uptime_s), since))]);
         let round = Round::of(read(), Cluster::default(), since + Duration::from_secs(before_s), &before);
         round.cpu(round.machine(101).unwrap())

@@ -1,6 +1,6 @@
 //! The virtual machine of a worker. The round that is asked anyway has its host and its state.
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::WorkerVm;
 
 use super::Datacenter;
@@ -16,7 +16,7 @@ impl Datacenter {
         name: &str,
         uuid: Option<&str>,
         closely: bool,
-        until: Instant,
+        until: AwakeInstant,
     ) -> Option<WorkerVm> {
         let round = self.round(false, until).await.ok()?;
         let guest = self.find(&round, name, uuid, until).await?;
@@ -42,7 +42,7 @@ impl Datacenter {
         round: &'a Round,
         name: &str,
         uuid: Option<&str>,
-        until: Instant,
+        until: AwakeInstant,
     ) -> Option<&'a api::Guest> {
         let only = |mut found: Vec<&'a api::Guest>| found.pop().filter(|_| found.is_empty());
         let identities = self.identities(round, until).await.unwrap_or_default();

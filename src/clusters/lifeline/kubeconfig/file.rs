@@ -4,9 +4,9 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use defib_base::private;
+use defib_base::private_files;
 
-use super::{BYTES_MAX, KubeconfigError};
+use super::{KubeconfigError, MAX_BYTES};
 
 /// The beginning of every file that defib writes.
 pub(super) const MARK: &str = "# Written by defib";
@@ -20,10 +20,11 @@ pub(super) fn keep(file: &Path, text: &str) -> Result<(), KubeconfigError> {
         }
         _ => {}
     }
-    private::write(file, text).map_err(|source| KubeconfigError::Write { file: file.to_owned(), source })?;
+    private_files::write_atomic(file, text)
+        .map_err(|source| KubeconfigError::Write { file: file.to_owned(), source })?;
     // The name is durable only after its folder is synced. If the file system cannot do that, the file is written all
     // the same.
-    let _ = private::sync_folder_of(file);
+    let _ = private_files::sync_parent_dir(file);
     Ok(())
 }
 
@@ -39,7 +40,7 @@ pub(super) fn obstacle(file: &Path) -> Option<KubeconfigError> {
 
 /// The current contents; `None` if there is no file.
 fn standing(file: &Path) -> Result<Option<Vec<u8>>, KubeconfigError> {
-    match defib_base::file::read(file, 2 * BYTES_MAX) {
+    match defib_base::file::read_limited(file, 2 * MAX_BYTES) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(source) => Err(KubeconfigError::Read { file: file.to_owned(), source }),

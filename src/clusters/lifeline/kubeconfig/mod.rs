@@ -17,9 +17,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use defib_base::kubeconfig::BYTES_MAX;
-use defib_base::nets::{Kind, Net};
-use defib_base::shown::causes;
+use defib_base::kubeconfig::MAX_BYTES;
+use defib_base::sanitize::format_error_chain;
+use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::{Cluster, Kubeconfig, Kubernetes};
 use defib_engine::observation::NodeName;
 use defib_engine::route::Route;
@@ -109,7 +109,7 @@ impl Keeper {
     /// Keeps the file up to date until the program ends.
     pub(super) async fn keep(self, mut routes: watch::Receiver<Route>) {
         let mut goal = None;
-        let net = Net::new(Kind::Kubeconfig, &self.cluster);
+        let net = SubsystemHealthReporter::new(SubsystemKind::Kubeconfig, &self.cluster);
         loop {
             goal = Some(self.goal(&routes.borrow_and_update(), goal));
             let (keeper, now) = (self.clone(), goal.clone().unwrap_or(Goal::AsConfigured));
@@ -120,7 +120,7 @@ impl Keeper {
                     EVERY
                 }
                 Ok(Err(error)) => {
-                    let text = causes(&error);
+                    let text = format_error_chain(&error);
                     if net.report(Some(text.clone())) {
                         tracing::error!(cluster = self.cluster, "no kubeconfig for people: {text}");
                     }

@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_base::kubeconfig::context;
+use defib_base::kubeconfig::resolve_context;
 use defib_base::pem;
-use defib_base::yaml::{self, Node, Problem, Problems, Walk};
+use defib_base::yaml::{self, YamlError, YamlErrors, YamlNode, YamlReader};
 use defib_config::Kubernetes;
 use defib_engine::observation::NodeName;
 
 use super::text::{self, Item, Map};
-use super::{BYTES_MAX, KubeconfigError};
+use super::{KubeconfigError, MAX_BYTES};
 use crate::client::certificate::public_key;
 
 const SERVER_NAME: &str = "tls-server-name";
@@ -44,10 +44,10 @@ pub(super) struct Origin {
 impl Origin {
     /// Reads the context with this name, or the current one, from an existing kubeconfig.
     pub(super) fn read(file: &Path, context: Option<&str>) -> Result<Origin, KubeconfigError> {
-        let source = yaml::text(file, BYTES_MAX).map_err(content)?;
-        let walk = Walk::new(file, &source);
+        let source = yaml::read_text(file, MAX_BYTES).map_err(content)?;
+        let walk = YamlReader::new(file, &source);
         let origin = yaml::parse(&walk).and_then(|root| origin(&walk, &root, context));
-        let mut origin = walk.end(origin).map_err(content)?;
+        let mut origin = walk.finish(origin).map_err(content)?;
         let folder =
             std::path::absolute(file).ok().and_then(|file| Some(file.parent()?.to_owned())).unwrap_or_default();
         if let Some((_, user)) = &mut origin.user {
@@ -89,7 +89,7 @@ impl Origin {
     }
 
     fn embed(&mut self, ca: &Path) -> Result<(), KubeconfigError> {
-        let pem = yaml::text(ca, BYTES_MAX).map_err(content)?;
+        let pem = yaml::read_text(ca, MAX_BYTES).map_err(content)?;
         self.settings.push((AUTHORITY_DATA.to_owned(), Item::Text(STANDARD.encode(pem))));
         Ok(())
     }
@@ -99,7 +99,7 @@ impl Origin {
         let Some((_, Item::Text(text))) = self.settings.iter().find(|(key, _)| key == AUTHORITY_DATA) else {
             return Vec::new();
         };
-        let blocks = pem::blocks(text.as_bytes()).unwrap_or_default();
+        let blocks = pem::parse_blocks(text.as_bytes()).unwrap_or_default();
         blocks.iter().filter_map(|block| public_key(&block.content).map(<[u8]>::to_vec)).collect()
     }
 
@@ -156,23 +156,23 @@ impl Origin {
     }
 }
 
-fn content(problems: Problems) -> KubeconfigError {
+fn content(problems: YamlErrors) -> KubeconfigError {
     // The lines are left out, because they may contain a key.
-    let line = |problem: Problem| Problem { snippet: String::new(), ..problem }.to_string().trim_end().to_owned();
+    let line = |problem: YamlError| YamlError { snippet: String::new(), ..problem }.to_string().trim_end().to_owned();
     KubeconfigError::Content(problems.0.into_iter().map(line).collect::<Vec<_>>().join("; "))
 }
 
-fn origin(walk: &Walk<'_>, root: &Node, wanted: Option<&str>) -> Option<Origin> {
-    let context = context(walk, root, wanted)?;
+fn origin(walk: &YamlReader<'_>, root: &YamlNode, wanted: Option<&str>) -> Option<Origin> {
+    let context = resolve_context(walk, root, wanted)?;
     let (cluster, settings) = context.cluster;
-    let Some(server) = settings.said("server") else {
-        walk.problem(settings.place, format!("the cluster {} has no server", yaml::quoted(cluster)));
+    let Some(server) = settings.get("server") else {
+        walk.error(settings.position, format!("the cluster {} has no server", yaml::quote_value(cluster)));
         return None;
     };
     Some(Origin {
         server: own_address(walk, server)?,
         context: context.name.to_owned(),
-        binding: plain(context.binding),
+        binding: plain(context.fields),
         cluster: cluster.to_owned(),
         settings: plain(settings).into_iter().filter(|(key, _)| key != "server").collect(),
         user: context.user.map(|(name, user)| (name.to_owned(), plain(user))),
@@ -181,13 +181,13 @@ fn origin(walk: &Walk<'_>, root: &Node, wanted: Option<&str>) -> Option<Origin> 
 
 /// The server's address, if other API servers can replace it. A URL with a path, or without TLS, belongs to another
 /// program: credentials for an API server and for that program must not be mixed up.
-fn own_address(walk: &Walk<'_>, server: &Node) -> Option<String> {
+fn own_address(walk: &YamlReader<'_>, server: &YamlNode) -> Option<String> {
     let text = walk.text(server, "server")?.trim();
-    let quoted = yaml::quoted(text);
+    let quoted = yaml::quote_value(text);
     let Some((host, path)) = text.strip_prefix("https://").map(|rest| rest.split_once('/').unwrap_or((rest, "")))
     else {
         let text = format!("the server {quoted} is asked without TLS: an API server's address begins with https://");
-        walk.problem(server.place, text);
+        walk.error(server.position, text);
         return None;
     };
     if !path.is_empty() {
@@ -195,14 +195,14 @@ fn own_address(walk: &Walk<'_>, server: &Node) -> Option<String> {
             "the server {quoted} is not an API server's own address but a way through another program (Rancher, for one): \
              take a kubeconfig that leads to {host} without a path, such as talosctl kubeconfig writes"
         );
-        walk.problem(server.place, text);
+        walk.error(server.position, text);
         return None;
     }
     Some(text.to_owned())
 }
 
 /// A map without empty values, and without the extensions of other programs.
-fn plain(node: &Node) -> Map {
+fn plain(node: &YamlNode) -> Map {
     let says = |(key, item): &(String, Item)| {
         key != "extensions" && *item != Item::Nothing && *item != Item::Text(String::new())
     };

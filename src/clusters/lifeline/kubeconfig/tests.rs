@@ -84,7 +84,7 @@ impl Desk {
     fn write(&self, route: &Route) -> Result<String, String> {
         let keeper = Keeper::new(&self.cluster).unwrap();
         let goal = keeper.goal(route, None);
-        keeper.write(&goal).map_err(|error| causes(&error))?;
+        keeper.write(&goal).map_err(|error| format_error_chain(&error))?;
         Ok(std::fs::read_to_string(self.path("out")).unwrap())
     }
 }
@@ -270,7 +270,7 @@ fn every_trouble_is_named_with_its_place_and_without_a_key() {
     let mut desk = Desk::new();
     desk.kubeconfig().file = Path::new("/proc/none/out").into();
     let keeper = Keeper::new(&desk.cluster).unwrap();
-    let said = causes(&keeper.write(&Goal::AsConfigured).unwrap_err());
+    let said = format_error_chain(&keeper.write(&Goal::AsConfigured).unwrap_err());
     assert!(said.starts_with("cannot write /proc/none/out: "), "{said}");
 }
 

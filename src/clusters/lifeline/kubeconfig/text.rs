@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use defib_base::kubeconfig::flag;
-use defib_base::yaml::{Node, Value};
+use defib_base::kubeconfig::parse_bool;
+use defib_base::yaml::{YamlNode, YamlValue};
 
 /// The keys of a kubeconfig whose values are not text. client-go rejects them in quotes.
 const FLAGS: [&str; 3] = ["insecure-skip-tls-verify", "disable-compression", "provideClusterInfo"];
@@ -27,21 +27,21 @@ pub(super) enum Item {
 pub(super) type Map = Vec<(String, Item)>;
 
 /// The value of a node that was read, for writing.
-pub(super) fn item(key: &str, node: &Node) -> Item {
+pub(super) fn item(key: &str, node: &YamlNode) -> Item {
     match &node.value {
-        Value::Nothing => Item::Nothing,
-        Value::Text(text) => match flag(text).filter(|_| FLAGS.contains(&key)) {
+        YamlValue::Null => Item::Nothing,
+        YamlValue::Scalar(text) => match parse_bool(text).filter(|_| FLAGS.contains(&key)) {
             Some(flag) => Item::Flag(flag),
             None => Item::Text(text.clone()),
         },
-        Value::List(items) => Item::List(items.iter().map(|node| item("", node)).collect()),
-        Value::Map(_) => Item::Map(map(node)),
+        YamlValue::List(items) => Item::List(items.iter().map(|node| item("", node)).collect()),
+        YamlValue::Map(_) => Item::Map(map(node)),
     }
 }
 
 /// The entries of a map; empty if the node is not a map.
-pub(super) fn map(node: &Node) -> Map {
-    let Value::Map(entries) = &node.value else { return Map::new() };
+pub(super) fn map(node: &YamlNode) -> Map {
+    let YamlValue::Map(entries) = &node.value else { return Map::new() };
     entries.iter().map(|entry| (entry.key.clone(), item(&entry.key, &entry.value))).collect()
 }
 
@@ -118,15 +118,15 @@ fn quoted(text: &str) -> String {
 mod tests {
     use std::path::Path;
 
-    use defib_base::yaml::{Walk, parse};
+    use defib_base::yaml::{YamlReader, parse};
     use proptest::prelude::*;
 
     use super::*;
 
     fn read(text: &str) -> Item {
-        let walk = Walk::new(Path::new("out.yaml"), text);
+        let walk = YamlReader::new(Path::new("out.yaml"), text);
         let root = parse(&walk);
-        item("", &walk.end(root).unwrap_or_else(|problems| panic!("{problems}\n{text}")))
+        item("", &walk.finish(root).unwrap_or_else(|problems| panic!("{problems}\n{text}")))
     }
 
     fn arbitrary() -> impl Strategy<Value = Item> {

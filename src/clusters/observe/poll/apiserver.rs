@@ -12,7 +12,7 @@
 //! during the wait. So no request queues behind the late answer, and an unhealthy server gets one extra handshake a
 //! round. A failure of that connection shows what failed: the machine, the process, or its answer.
 
-use defib_base::awake::{Instant, sleep, sleep_until};
+use defib_base::awake_time::{AwakeInstant, sleep, sleep_until};
 use defib_engine::observation::{Apiserver, Facts, Failure, ProbeKind, Seen, Stage};
 
 use crate::client::kubernetes::{Answer, Connection, Kubernetes, Shown};
@@ -42,7 +42,7 @@ pub async fn poll(client: &Kubernetes, kind: ProbeKind, deadlines: Deadlines) ->
 }
 
 async fn version(client: &Kubernetes, deadlines: Deadlines) -> Result<String, Trouble> {
-    let answer = client.get("/version", Instant::now() + deadlines.whole).await?;
+    let answer = client.get("/version", AwakeInstant::now() + deadlines.whole).await?;
     if answer.status == 200 { version_in(&answer.body) } else { Err(answer.into_failure().into()) }
 }
 
@@ -53,7 +53,7 @@ fn version_in(body: &str) -> Result<String, Trouble> {
 }
 
 async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<Apiserver, Trouble> {
-    let began = Instant::now();
+    let began = AwakeInstant::now();
     let (sign_by, until) = (began + deadlines.sign, began + deadlines.whole);
     let ready = client.get(READY, until);
     tokio::pin!(ready);
@@ -67,7 +67,7 @@ async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<Apiserver, Tro
         answer = &mut ready => {
             let mut facts = readiness(answer?, began)?;
             if !facts.ready {
-                facts.live = match client.get(LIVE, (Instant::now() + deadlines.sign).min(until)).await {
+                facts.live = match client.get(LIVE, (AwakeInstant::now() + deadlines.sign).min(until)).await {
                     Ok(answer) => live(answer)?.live,
                     // The server answered a moment ago, so it is not dead. But nothing shows that it is healthy.
                     Err(Trouble::Failed(Failure::Timeout(_))) => false,
@@ -88,7 +88,7 @@ async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<Apiserver, Tro
     let silence = async {
         loop {
             sleep(deadlines.sign).await;
-            let by = Instant::now() + deadlines.sign;
+            let by = AwakeInstant::now() + deadlines.sign;
             if by >= until {
                 return std::future::pending().await;
             }
@@ -117,12 +117,12 @@ async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<Apiserver, Tro
 }
 
 /// Asks `/livez` over a second connection.
-async fn sign(client: &Kubernetes, other: &mut Option<Connection>, by: Instant) -> Result<Apiserver, Trouble> {
+async fn sign(client: &Kubernetes, other: &mut Option<Connection>, by: AwakeInstant) -> Result<Apiserver, Trouble> {
     live(client.get_over(other, LIVE, by).await?)
 }
 
 /// The facts from `/readyz`. Of liveness it only shows that a ready server is alive.
-fn readiness(answer: Answer, asked: Instant) -> Result<Apiserver, Trouble> {
+fn readiness(answer: Answer, asked: AwakeInstant) -> Result<Apiserver, Trouble> {
     let took = asked.elapsed();
     let (ready, answer) = verdict(answer)?;
     let Shown { sha256: certificate_sha256, not_after: certificate_not_after } = answer.certificate;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{Facts, Failure, ProbeKind, Seen};
 
 use crate::client::Trouble;
@@ -11,7 +11,7 @@ use crate::client::failure::dial;
 
 /// Dials `canary`. A refused connection is an answer too, because a machine sent the refusal.
 pub async fn poll(canary: &SocketAddr, _: ProbeKind, deadline: Duration) -> Seen {
-    match dial(*canary, Instant::now() + deadline).await {
+    match dial(*canary, AwakeInstant::now() + deadline).await {
         Ok(_) | Err(Trouble::Failed(Failure::Refused | Failure::Reset)) => Seen::Healthy(Facts::Canary),
         Err(trouble) => trouble.into(),
     }

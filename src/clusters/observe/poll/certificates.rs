@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{Facts, ProbeKind, Seen, Served, ServerCertificate};
 
 use crate::client::{Trouble, certificate, detail, handshake};
@@ -26,7 +26,7 @@ pub struct Servers {
 
 /// Looks at all servers at once. If none shows a certificate, returns the first failure.
 pub async fn poll(servers: &Servers, _: ProbeKind, deadline: Duration) -> Seen {
-    let until = Instant::now() + deadline;
+    let until = AwakeInstant::now() + deadline;
     let look = |server, port| look(server, SocketAddr::new(servers.address, port), until);
     let talos = async {
         match servers.talos {
@@ -54,7 +54,7 @@ pub async fn poll(servers: &Servers, _: ProbeKind, deadline: Duration) -> Seen {
 }
 
 /// None if the date of the certificate cannot be read.
-async fn look(server: Served, address: SocketAddr, until: Instant) -> Result<Option<ServerCertificate>, Trouble> {
+async fn look(server: Served, address: SocketAddr, until: AwakeInstant) -> Result<Option<ServerCertificate>, Trouble> {
     let chain = handshake::shown_at(address, until).await?;
     Ok(certificate_of(server, &chain))
 }

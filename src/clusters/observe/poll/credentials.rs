@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_config::Ports;
 use defib_engine::observation::{Credential, Facts, ProbeKind, Seen};
 
@@ -29,7 +29,7 @@ pub struct Own {
 
 /// Reads all of them at once. A disk that does not answer is a problem of the credential, not a failure of the probe.
 pub async fn poll(own: &Own, _: ProbeKind, deadline: Duration) -> Seen {
-    let until = Instant::now() + deadline;
+    let until = AwakeInstant::now() + deadline;
     let look = async |what: &str, kept: &Option<Arc<Kept>>, port: u16| match kept {
         Some(kept) => Some(Credential { port: Some(port), ..credential(what, kept.look(until).await, own.vip) }),
         None => None,

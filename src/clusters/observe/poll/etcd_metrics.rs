@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use defib_base::awake::Instant;
-use defib_base::promtext::Sample;
+use defib_base::awake_time::AwakeInstant;
+use defib_base::promtext::PrometheusSample;
 use defib_engine::observation::{EtcdMetrics, Facts, Failure, Histogram, ProbeKind, Seen};
 
 use crate::client::exposition::Exposition;
@@ -46,7 +46,7 @@ const NAMES: [&str; 22] = [
 /// Scrapes once. An answer with 200 and without etcd's metrics comes from another server.
 pub async fn poll(client: &Exposition, _: ProbeKind, deadline: Duration) -> Seen {
     let mut metrics = EtcdMetrics::default();
-    let scraped = client.scrape(&NAMES, Instant::now() + deadline, |sample| note(&mut metrics, &sample)).await;
+    let scraped = client.scrape(&NAMES, AwakeInstant::now() + deadline, |sample| note(&mut metrics, &sample)).await;
     match scraped {
         Err(trouble) => trouble.into(),
         Ok(()) if metrics.has_leader.is_none() && metrics.fsync.buckets.is_empty() => {
@@ -63,7 +63,7 @@ pub async fn poll(client: &Exposition, _: ProbeKind, deadline: Duration) -> Seen
     }
 }
 
-fn note(metrics: &mut EtcdMetrics, sample: &Sample<'_>) {
+fn note(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
     // Every value here is a count, a size or a time since 1970.
     if !sample.value.is_finite() || sample.value < 0.0 {
         return;
@@ -115,7 +115,7 @@ fn note(metrics: &mut EtcdMetrics, sample: &Sample<'_>) {
 }
 
 /// Adds one sample to a histogram. There may be one sample a peer.
-fn add(histogram: &mut Histogram, part: &str, sample: &Sample<'_>) {
+fn add(histogram: &mut Histogram, part: &str, sample: &PrometheusSample<'_>) {
     match part {
         "_sum" => histogram.sum += sample.value,
         "_count" => histogram.count += sample.value,
@@ -135,15 +135,15 @@ fn add(histogram: &mut Histogram, part: &str, sample: &Sample<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use defib_base::promtext::Scanner;
+    use defib_base::promtext::MetricsScanner;
 
     use super::*;
 
     fn read(text: &str) -> EtcdMetrics {
         let mut metrics = EtcdMetrics::default();
-        let mut scanner = Scanner::new(&NAMES);
+        let mut scanner = MetricsScanner::new(&NAMES);
         scanner.feed(text.as_bytes(), |sample| note(&mut metrics, &sample));
-        scanner.end(|sample| note(&mut metrics, &sample));
+        scanner.finish(|sample| note(&mut metrics, &sample));
         metrics
     }
 

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_base::clock::Clock;
 use defib_config::Cluster;
 use defib_engine::observation::{Facts, KernelLog, Logs, NodeName, ProbeKind, Seen, Why};
@@ -67,7 +67,7 @@ pub async fn poll(received: &Arc<Received>, _: ProbeKind, deadline: Duration) ->
     let Ok(mut readers) = Arc::clone(&received.readers).try_lock_owned() else { return hangs() };
     let (own, now) = (Arc::clone(received), Clock::start().now().wall);
     let look = tokio::task::spawn_blocking(move || own.look(&mut readers, now));
-    match awake::timeout(deadline, look).await {
+    match awake_time::timeout(deadline, look).await {
         Ok(Ok(Ok(Some(logs)))) => Seen::Healthy(Facts::Logs(logs)),
         Ok(Ok(Ok(None))) => unknown("no daemon receives logs now".to_owned()),
         Ok(Ok(Err(error))) => unknown(format!("{folder}: {error}")),

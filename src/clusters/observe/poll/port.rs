@@ -6,14 +6,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{ProbeKind, Seen, Why};
 
 use crate::client::failure::dial;
 
 /// Dials `address`.
 pub async fn poll(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> Seen {
-    match dial(*address, Instant::now() + deadline).await {
+    match dial(*address, AwakeInstant::now() + deadline).await {
         Ok(_) => Seen::Unknown(Why::NoCredential),
         Err(trouble) => trouble.into(),
     }

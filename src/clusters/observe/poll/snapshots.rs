@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_engine::observation::{Facts, ProbeKind, Seen, Snapshots, Why};
 
 use crate::snapshot::SnapshotFolder;
@@ -13,7 +13,7 @@ pub async fn poll(snapshots: &Arc<SnapshotFolder>, _: ProbeKind, deadline: Durat
     let own = Arc::clone(snapshots);
     let look = tokio::task::spawn_blocking(move || own.look());
     let folder = || AsRef::<std::path::Path>::as_ref(snapshots.as_ref()).display();
-    match awake::timeout(deadline, look).await {
+    match awake_time::timeout(deadline, look).await {
         Ok(Ok(Ok(snapshots))) => Seen::Healthy(Facts::Snapshots(snapshots)),
         // From a folder that cannot be read no snapshot can be restored.
         Ok(Ok(Err(error))) => {

@@ -7,7 +7,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{
     APISERVER, Ending, Facts, Failure, KernelLog, KubeletLog, ProbeKind, Seen, Stage, Why, apiserver_runs_alone,
 };
@@ -68,7 +68,7 @@ async fn answer(client: &Talos, kind: ProbeKind, deadline: Duration) -> Result<F
         }
         ProbeKind::TalosDmesg => {
             let sent = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
-            let until = Instant::now() + deadline;
+            let until = AwakeInstant::now() + deadline;
             let hear = |(kills, disks, stalls, configured): &mut (Kills, Disks, Stalls, Option<_>), line: &str| {
                 *configured = applied::at(line).or(*configured);
                 kills.hear(line);
@@ -78,7 +78,7 @@ async fn answer(client: &Talos, kind: ProbeKind, deadline: Duration) -> Result<F
             let (kills, disks, stalls, configured) = client.kernel_log(hear, deadline).await?;
             // The names of the killed processes are required. Without them the answer would look as if the API server
             // was not killed.
-            let left = until.saturating_duration_since(Instant::now());
+            let left = until.saturating_duration_since(AwakeInstant::now());
             let pods = if kills.name_cgroups() { client.containers(left).await? } else { Vec::new() };
             let sent_unix_ms = i64::try_from(sent).unwrap_or(i64::MAX);
             let (disk_errors, stalls) = (disks.finish(sent_unix_ms), stalls.finish(sent_unix_ms));
@@ -86,7 +86,7 @@ async fn answer(client: &Talos, kind: ProbeKind, deadline: Duration) -> Result<F
         }
         ProbeKind::EtcdStatus => client.etcd_status(deadline).await.map(Facts::EtcdStatus).map_err(of_etcd),
         ProbeKind::EtcdReadLinearizable => {
-            let sent = Instant::now();
+            let sent = AwakeInstant::now();
             client.etcd_quorum(deadline).await.map_err(of_etcd)?;
             Ok(Facts::EtcdRead { took: sent.elapsed() })
         }
@@ -100,11 +100,11 @@ async fn answer(client: &Talos, kind: ProbeKind, deadline: Duration) -> Result<F
 
 /// The last API server's container, and its last words. None if one runs alone, or if no dead one's log can be read.
 async fn ending(client: &Talos, now_unix_ms: i64, deadline: Duration) -> Option<(String, Ending)> {
-    let until = Instant::now() + deadline;
+    let until = AwakeInstant::now() + deadline;
     let containers = client.containers(deadline).await.ok().filter(|containers| !apiserver_runs_alone(containers))?;
     let mut newest = None;
     for dead in containers.iter().filter(|container| container.name == APISERVER && !container.running).take(DEAD_MAX) {
-        let left = until.saturating_duration_since(Instant::now());
+        let left = until.saturating_duration_since(AwakeInstant::now());
         let log = client.container_log(dead, LAST_LINES, left).await.ok();
         let ending = log.and_then(|log| last_words::read(&log, now_unix_ms));
         newest = newest

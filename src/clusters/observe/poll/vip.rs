@@ -4,7 +4,7 @@
 //! `/readyz` may wait for etcd, and the node may lose the VIP meanwhile. So defib keeps checking that the VIP takes
 //! connections while it waits for the answer, as often as it probes the VIP anyway.
 
-use defib_base::awake::{Instant, sleep};
+use defib_base::awake_time::{AwakeInstant, sleep};
 use defib_engine::observation::{Facts, Failure, ProbeKind, Seen, Vip};
 
 use crate::client::Trouble;
@@ -21,19 +21,19 @@ pub async fn poll(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Dea
 }
 
 async fn ask(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines) -> Result<Vip, Trouble> {
-    let until = Instant::now() + deadlines.whole;
-    client.prepare(Instant::now() + deadlines.whole / 2).await;
+    let until = AwakeInstant::now() + deadlines.whole;
+    client.prepare(AwakeInstant::now() + deadlines.whole / 2).await;
     // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
-    let sign_by = || until.min(Instant::now() + deadlines.sign);
+    let sign_by = || until.min(AwakeInstant::now() + deadlines.sign);
     let mut connection = client.open(sign_by()).await?;
     let leads_elsewhere = client.leads_elsewhere(&connection, sign_by()).await;
-    let mut asked = Instant::now();
+    let mut asked = AwakeInstant::now();
     let mut answer = readyz(client, &mut connection, (kind, deadlines), until).await;
     match &answer {
         Ok(_) if leads_elsewhere => client.confirm_load_balancer(),
         // The address has moved to another node meanwhile.
         Err(Trouble::Failed(Failure::Reset)) if leads_elsewhere => {
-            (connection, asked) = (client.open(sign_by()).await?, Instant::now());
+            (connection, asked) = (client.open(sign_by()).await?, AwakeInstant::now());
             answer = readyz(client, &mut connection, (kind, deadlines), until).await;
         }
         _ => {}
@@ -57,7 +57,7 @@ async fn readyz(
     client: &ControlPlaneEndpoint,
     connection: &mut Connection,
     (kind, deadlines): (ProbeKind, Deadlines),
-    until: Instant,
+    until: AwakeInstant,
 ) -> Result<Answer, Trouble> {
     tokio::select! {
         biased;
@@ -67,10 +67,10 @@ async fn readyz(
 }
 
 /// Checks, once an interval of this kind, whether the VIP still takes connections. Ends when it does not.
-async fn lost(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines, until: Instant) -> Failure {
+async fn lost(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines, until: AwakeInstant) -> Failure {
     loop {
         sleep(kind.every()).await;
-        let by = Instant::now() + deadlines.sign;
+        let by = AwakeInstant::now() + deadlines.sign;
         if by >= until {
             return std::future::pending().await;
         }

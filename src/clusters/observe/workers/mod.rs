@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_engine::observation::{Facts, Failure, Observation, ProbeKind, Seen, Why, WorkerMachine, WorkerVm};
 
 use self::roll::{Entry, Roll};
@@ -143,7 +143,7 @@ impl Workers {
 
     /// One round.
     pub(super) async fn poll(&self, deadline: Duration) -> Seen {
-        let (now, began) = (Instant::now(), awake::Instant::now());
+        let (now, began) = (Instant::now(), awake_time::AwakeInstant::now());
         let members = self.planes.iter().filter_map(|plane| plane.member.as_ref());
         // The member that was watched longest has seen most leases move.
         let leases = members.filter_map(|member| member.renewals(ProbeKind::EtcdNodeLeases.max_age()));
@@ -171,7 +171,7 @@ impl Workers {
         known.failed.clone().filter(|_| never_told).map_or(Seen::Healthy(Facts::Workers(facts)), Seen::Unhealthy)
     }
 
-    async fn list(&self, plane: &Plane, now: Instant, until: awake::Instant) {
+    async fn list(&self, plane: &Plane, now: Instant, until: awake_time::AwakeInstant) {
         let waits = {
             let known = self.known();
             known.listed.is_some_and(|(next, refused)| now < next && (refused || known.roll.is_calm(now)))
@@ -200,11 +200,11 @@ impl Workers {
 
     /// Without the list, reads from etcd whether the control-plane nodes are Ready. A kubelet whose runtime has stopped
     /// still renews its lease.
-    async fn read_control_planes(&self, plane: &Plane, now: Instant, until: awake::Instant) {
+    async fn read_control_planes(&self, plane: &Plane, now: Instant, until: awake_time::AwakeInstant) {
         let Some(member) = plane.member.as_ref().filter(|_| self.known().roll.needs_conditions(now)) else { return };
         let mut conditions = BTreeMap::new();
         for Plane { name, .. } in &self.planes {
-            match member.is_node_ready(name, until.saturating_duration_since(awake::Instant::now())).await {
+            match member.is_node_ready(name, until.saturating_duration_since(awake_time::AwakeInstant::now())).await {
                 Ok(is_ready) => conditions.extend(is_ready.map(|is_ready| (name.clone(), is_ready))),
                 Err(Trouble::Unknown(Why::Unreadable(_))) => break,
                 Err(_) => return,
@@ -214,7 +214,7 @@ impl Workers {
     }
 
     /// Reads from etcd what the list has not said: the unsteady workers first.
-    async fn describe(&self, plane: &Plane, now: Instant, until: awake::Instant) {
+    async fn describe(&self, plane: &Plane, now: Instant, until: awake_time::AwakeInstant) {
         let Some(member) = &plane.member else { return };
         let names: Vec<String> = {
             let roll = &mut self.known().roll;
@@ -228,7 +228,7 @@ impl Workers {
             names
         };
         for name in names.iter().take(DESCRIBED_AT_ONCE) {
-            let left = until.saturating_duration_since(awake::Instant::now());
+            let left = until.saturating_duration_since(awake_time::AwakeInstant::now());
             let described = member.node(name, left).await;
             match &described {
                 Ok(_) => self.known().unreadable = None,
@@ -244,7 +244,7 @@ impl Workers {
     }
 
     /// Asks the Talos of the unsteady worker that has waited longest.
-    async fn visit(&self, plane: Option<&Plane>, now: Instant, until: awake::Instant) -> Option<()> {
+    async fn visit(&self, plane: Option<&Plane>, now: Instant, until: awake_time::AwakeInstant) -> Option<()> {
         let (plane, credential) = (plane?, self.talos.as_ref()?);
         let (name, address) = {
             let known = &mut *self.known();
@@ -276,7 +276,7 @@ impl Workers {
     }
 
     /// Finds the VMs of the unsteady workers, and asks about one of them in detail.
-    async fn look_beneath(&self, now: Instant, until: awake::Instant) -> Option<()> {
+    async fn look_beneath(&self, now: Instant, until: awake_time::AwakeInstant) -> Option<()> {
         let hypervisor = self.hypervisor.as_ref()?;
         let mut all: Vec<_> = {
             let roll = &mut self.known().roll;

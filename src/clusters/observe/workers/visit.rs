@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_engine::observation::WorkerMachine;
 
 use crate::client::talos::Talos;
@@ -42,8 +42,8 @@ pub(super) fn pause(unanswered: u32) -> Duration {
 }
 
 /// Asks one question after the other. None if the first has no answer; the others are left out after a failure.
-pub(super) async fn ask(talos: &Talos, name: &str, until: awake::Instant) -> Option<WorkerMachine> {
-    let left = || until.saturating_duration_since(awake::Instant::now());
+pub(super) async fn ask(talos: &Talos, name: &str, until: awake_time::AwakeInstant) -> Option<WorkerMachine> {
+    let left = || until.saturating_duration_since(awake_time::AwakeInstant::now());
     let (memory_total_bytes, memory_available_bytes) = talos.memory(left()).await.ok()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut machine =

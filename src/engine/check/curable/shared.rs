@@ -1,4 +1,4 @@
-//! Part of the guard *curable*: the same fault on several nodes within a minute, or on most nodes within five, is not
+//! Component of the guard *curable*: the same fault on several nodes within a minute, or on most nodes within five, is not
 //! a node's own.
 //!
 //! Its cause is something that they share, such as their clients, a load balancer, a webhook or the network. A restart

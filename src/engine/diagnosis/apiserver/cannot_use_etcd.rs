@@ -3,7 +3,7 @@
 //! If most API servers do, that is `no-apiserver-ready`.
 
 use crate::diagnosis::without_talos::API_LOG;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::etcd_access::LASTS;
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::lapses::Lapse;
@@ -24,7 +24,7 @@ pub(crate) static RULE: Rule = Rule {
         "Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on etcd's client port.",
         API_LOG,
     ],
-    part: Part::Api,
+    part: Component::Api,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Api),
     tags: &[],

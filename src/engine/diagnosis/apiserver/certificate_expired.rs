@@ -1,7 +1,7 @@
 //! The certificates of the API servers, or their CA, have expired. The servers run, but no client trusts them.
 
 use crate::diagnosis::without_talos::{RENEW, RESTART};
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag, servers};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag, servers};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Apiserver, ProbeKind, Served};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         RENEW,
         RESTART,
     ],
-    part: Part::ApiTrust,
+    part: Component::ApiTrust,
     ill: Ill::Wrong,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::NoAccess, "the certificates of the API servers have expired")],

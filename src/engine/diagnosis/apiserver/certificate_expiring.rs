@@ -6,7 +6,7 @@
 //! itself (`talos-certificate-expiring`).
 
 use crate::diagnosis::without_talos::{RENEW_HERE, RESTART};
-use crate::diagnosis::{Ill, Part, Rule, observer::credential_expiring::ends, servers};
+use crate::diagnosis::{Component, Ill, Rule, observer::credential_expiring::ends, servers};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Apiserver, ProbeKind, Served, ServerCertificate, renewed_before_end};
@@ -23,7 +23,7 @@ pub(crate) static RULE: Rule = Rule {
         "If the CA has expired, too, replace the CA first.",
     ],
     without_talos: &[RENEW_HERE, RESTART],
-    part: Part::ApiTrust,
+    part: Component::ApiTrust,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

@@ -4,7 +4,7 @@
 //! another certificate must be valid by that clock.
 
 use crate::diagnosis::without_talos::{RENEW_HERE, RESTART};
-use crate::diagnosis::{Ill, Part, Rule, servers};
+use crate::diagnosis::{Component, Ill, Rule, servers};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, TlsFault};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it is right, let Talos issue a new certificate: `talosctl -n {address} reboot`.",
     ],
     without_talos: &["Correct the clock of {node}, and its hardware clock.", RENEW_HERE, RESTART],
-    part: Part::ApiTrust,
+    part: Component::ApiTrust,
     ill: Ill::Wrong,
     class: Class::Degraded(Loss::Api),
     tags: &[],

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{CONTROLLER_MANAGER, Container, ProbeKind};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "See why: `talosctl -n {address} logs -k kube-system/kube-controller-manager-{node}:kube-controller-manager`.",
     ],
     without_talos: &[],
-    part: Part::Controllers,
+    part: Component::Controllers,
     ill: Ill::Dead,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::without_talos::{END_BACK_OFF, KUBELET_LOG};
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{CONTROLLER_MANAGER, Container, Leaders, ProbeKind};
@@ -26,7 +26,7 @@ pub(crate) static RULE: Rule = Rule {
         KUBELET_LOG,
         END_BACK_OFF,
     ],
-    part: Part::Controllers,
+    part: Component::Controllers,
     ill: Ill::Dead,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::NoControllers, "no controller manager runs"), Tag::ComesAndGoes],

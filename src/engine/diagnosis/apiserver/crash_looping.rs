@@ -9,7 +9,7 @@
 
 use super::down::{names_own_cause, why_it_is_dead};
 use crate::diagnosis::without_talos::API_LOG;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{APISERVER, ProbeKind};
@@ -28,7 +28,7 @@ pub(crate) static RULE: Rule = Rule {
         "Fix the cause. Then skip the back-off: `talosctl -n {address} service kubelet restart`.",
     ],
     without_talos: &[API_LOG, "Fix the cause. Then skip the back-off: `systemctl restart kubelet`."],
-    part: Part::Api,
+    part: Component::Api,
     ill: Ill::Dead,
     class: Class::Degraded(Loss::Api),
     tags: &[],

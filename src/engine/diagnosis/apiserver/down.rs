@@ -2,7 +2,7 @@
 
 use crate::diagnosis::machine::host_starved::lack;
 use crate::diagnosis::without_talos::{API_LOG, END_BACK_OFF};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::lapses::Lapse;
 use crate::latch::Timing;
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
         "If the log names no cause, check the services and the disk: `systemctl is-active kubelet containerd`, `df -h`. Then read `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.",
         END_BACK_OFF,
     ],
-    part: Part::Api,
+    part: Component::Api,
     ill: Ill::Dead,
     class: Class::Degraded(Loss::Api),
     tags: &[],

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::lapses::Lapse;
 use crate::latch::Timing;
@@ -26,7 +26,7 @@ pub(crate) static RULE: Rule = Rule {
         "Bring that node back.",
         "If you cannot, put a working address first in `--etcd-servers`, in `/etc/kubernetes/manifests/kube-apiserver.yaml` on the other nodes.",
     ],
-    part: Part::Access,
+    part: Component::Access,
     ill: Ill::Dead,
     class: Class::Risk,
     tags: &[],

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::without_talos::API_LOG;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -24,7 +24,7 @@ pub(crate) static RULE: Rule = Rule {
         API_LOG,
         "Restart its container: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.",
     ],
-    part: Part::Api,
+    part: Component::Api,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Api),
     tags: &[],

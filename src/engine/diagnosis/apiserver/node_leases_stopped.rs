@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Apiserver, NodeLeases, NodeName, ProbeKind};
@@ -28,7 +28,7 @@ pub(crate) static RULE: Rule = Rule {
         "See whether its certificate has expired: `openssl x509 -noout -enddate -in /var/lib/kubelet/pki/kubelet-client-current.pem`.",
         "Look for a wrong API address, or a webhook that refuses writes, too.",
     ],
-    part: Part::Leases,
+    part: Component::Leases,
     ill: Ill::Away,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::NodesNotReady, "kubelets cannot write to the API servers")],

@@ -5,7 +5,7 @@
 //! it has crashed for that reason, defib remembers its last report. After quorum returns, API servers are not ready
 //! either, because their kubelets wait. Those did not fail while etcd served, so they do not count here.
 
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::etcd_access::fails_at_etcd;
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "See which of their checks fail: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
     ],
     without_talos: &[],
-    part: Part::Access,
+    part: Component::Access,
     ill: Ill::Silent,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::NoApiServer, "none can use etcd, although etcd has quorum")],

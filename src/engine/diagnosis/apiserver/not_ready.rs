@@ -1,7 +1,7 @@
 //! An API server that runs, and reports that it is not ready.
 
 use super::down::names_own_cause;
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Apiserver, ProbeKind};
@@ -14,7 +14,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the API server of {node} is not ready",
     next: &["See which of its checks fail: `kubectl -s https://{address}:{port} get --raw '/readyz?verbose'`."],
     without_talos: &[],
-    part: Part::Api,
+    part: Component::Api,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Api),
     tags: &[Tag::ComesAndGoes],

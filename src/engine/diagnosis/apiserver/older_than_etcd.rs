@@ -3,7 +3,7 @@
 //!
 //! defib sees a restore by a raft index that fell, or by another cluster ID, on most members.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{APISERVER, EtcdStatus, ProbeKind};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "Restart the API servers one after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^kube-apiserver$')`.",
         "Then restart the controller manager, the scheduler and your own controllers.",
     ],
-    part: Part::Api,
+    part: Component::Api,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

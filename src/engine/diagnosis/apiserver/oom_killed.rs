@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::memory::{self, MIB};
-use crate::diagnosis::{Ill, Part, Rule, etcd};
+use crate::diagnosis::{Component, Ill, Rule, etcd};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{APISERVER, ProbeKind};
@@ -31,7 +31,7 @@ pub(crate) static RULE: Rule = Rule {
         "If the API server reached its own memory limit, raise that: `talosctl -n {address} patch mc -p '{cluster: {apiServer: {resources: {limits: {memory: {limit}}}}}}'`. With a document `KubeAPIServerConfig` (Talos 1.14), set `resources` there.",
     ],
     without_talos: &[],
-    part: Part::ApiMemory,
+    part: Component::ApiMemory,
     ill: Ill::Dead,
     class: Class::Risk,
     tags: &[],

@@ -1,7 +1,7 @@
 //! One API server whose certificate has expired, while others still serve.
 
 use crate::diagnosis::without_talos::{RENEW_HERE, RESTART};
-use crate::diagnosis::{Ill, Part, Rule, servers};
+use crate::diagnosis::{Component, Ill, Rule, servers};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -13,7 +13,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the certificate of the API server on {node} has expired",
     next: &["Talos issues a new one when the node restarts: `talosctl -n {address} reboot`."],
     without_talos: &[RENEW_HERE, RESTART],
-    part: Part::ApiTrust,
+    part: Component::ApiTrust,
     ill: Ill::Away,
     class: Class::Degraded(Loss::Api),
     tags: &[],

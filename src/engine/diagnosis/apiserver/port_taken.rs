@@ -3,7 +3,7 @@
 //! Usually that is the old API server, which goes on answering with its old settings (rancher/rke2 1962). So `/readyz`
 //! may show nothing.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Cause, Container, Ending, KubeletLog, ProbeKind, apiserver_runs_alone};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it is an old API server, end its container. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
     ],
     without_talos: &[],
-    part: Part::Api,
+    part: Component::Api,
     ill: Ill::Wrong,
     class: Class::Risk,
     tags: &[],

@@ -1,7 +1,7 @@
 //! An API server, or a proxy in front of it, that answers with an error: it is overloaded, it has no backend, or the
 //! request timed out. It does answer, so a restart would take away what still works.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Failure, ProbeKind};
@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
         "If a proxy answers instead, check the proxy.",
     ],
     without_talos: &[],
-    part: Part::Api,
+    part: Component::Api,
     ill: Ill::Away,
     class: Class::Degraded(Loss::Api),
     tags: &[],

@@ -1,7 +1,7 @@
 //! A scheduler that crashes again and again. Its starts are counted like the controller manager's.
 
 use super::controller_manager_crash_looping::{TIMING, loops};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope};
 use crate::observation::{ProbeKind, SCHEDULER};
 
@@ -11,7 +11,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the scheduler of {node} crashes again and again",
     next: &["See why: `talosctl -n {address} logs -k kube-system/kube-scheduler-{node}:kube-scheduler`."],
     without_talos: &[],
-    part: Part::Scheduler,
+    part: Component::Scheduler,
     ill: Ill::Dead,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -5,7 +5,7 @@
 
 use super::controller_manager_down::{TIMING, nobody_runs};
 use crate::diagnosis::without_talos::{END_BACK_OFF, KUBELET_LOG};
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject};
 use crate::observation::{ProbeKind, SCHEDULER};
 
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         KUBELET_LOG,
         END_BACK_OFF,
     ],
-    part: Part::Scheduler,
+    part: Component::Scheduler,
     ill: Ill::Dead,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::NoScheduling, "no scheduler runs"), Tag::ComesAndGoes],

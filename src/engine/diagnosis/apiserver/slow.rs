@@ -3,7 +3,7 @@
 //! Raised from [`RAISED_FROM`], clear below [`CLEAR_BELOW`]. A second is the limit that Kubernetes sets itself for a
 //! request of one object (SIG Scalability, API call latency). A healthy server answers `/readyz` within milliseconds.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Apiserver, Failure, NodeName, ProbeKind};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "Look for a slow disk or a busy host: `defib check`.",
     ],
     without_talos: &[],
-    part: Part::Api,
+    part: Component::Api,
     ill: Ill::Slow,
     class: Class::Risk,
     tags: &[],

@@ -1,7 +1,7 @@
 //! The certificates of etcd have expired. It serves clients that are connected, but no new connection. So API servers
 //! fail one after the other, at their next start at the latest. Whether etcd has quorum is unknown.
 
-use crate::diagnosis::{Ill, Part, Rule, servers};
+use crate::diagnosis::{Component, Ill, Rule, servers};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, Served};
@@ -23,7 +23,7 @@ pub(crate) static RULE: Rule = Rule {
         "If not, run `kubeadm certs renew all` on every control-plane node, then restart etcd on all of them: `crictl stop $(crictl ps -q --name '^etcd$')`.",
         "Do not restore a snapshot: the data is not lost.",
     ],
-    part: Part::EtcdTrust,
+    part: Component::EtcdTrust,
     ill: Ill::Wrong,
     class: Class::Risk,
     tags: &[],

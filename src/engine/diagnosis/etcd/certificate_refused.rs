@@ -5,7 +5,7 @@
 
 use crate::diagnosis::servers;
 use crate::diagnosis::without_talos::{RENEW_HERE, RESTART};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::lapses::Lapse;
 use crate::latch::Timing;
@@ -26,7 +26,7 @@ pub(crate) static RULE: Rule = Rule {
         RENEW_HERE,
         RESTART,
     ],
-    part: Part::EtcdTrust,
+    part: Component::EtcdTrust,
     ill: Ill::Away,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -4,7 +4,7 @@
 //! which data is right.
 
 use crate::diagnosis::without_talos::REPLACE;
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "Then replace the corrupt member: `defib recover --playbook replace-corrupt-member --node NODE`. It needs a talosconfig with the role os:admin.",
     ],
     without_talos: &["Save the data of a healthy member: `defib snapshot --node HEALTHY`.", REPLACE],
-    part: Part::Data,
+    part: Component::Data,
     ill: Ill::Wrong,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::NoWrites, "etcd found corrupt data")],

@@ -4,7 +4,7 @@
 //! number"). defib counts the members' own list, because it may contain a voter that is not configured here.
 
 use crate::diagnosis::without_talos::ETCDCTL;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -25,7 +25,7 @@ pub(crate) static RULE: Rule = Rule {
         "See the members: `etcdctl member list`. If the machine of one is gone and all others answer, remove it: `etcdctl member remove ID`.",
         "Otherwise add a control-plane node.",
     ],
-    part: Part::Peers,
+    part: Component::Peers,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

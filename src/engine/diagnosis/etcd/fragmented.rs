@@ -5,7 +5,7 @@
 //! defragmentation stops its member.
 
 use crate::diagnosis::without_talos::ETCDCTL;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
         ETCDCTL,
         "At a quiet time, on one node after the other, the leader last: `etcdctl defrag --command-timeout 120s`.",
     ],
-    part: Part::Data,
+    part: Component::Data,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

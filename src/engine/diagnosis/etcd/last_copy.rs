@@ -3,7 +3,7 @@
 //! A controller removes members one after the other when it scales a control plane down, or when it cannot match them
 //! with its Machines. A cluster that is configured with one node is built like that, so this rule reports nothing.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "If a controller removes the members, pause it. Then add control-plane nodes until there are three.",
     ],
     without_talos: &[],
-    part: Part::Spare,
+    part: Component::Spare,
     ill: Ill::Aside,
     class: Class::Risk,
     tags: &[],

@@ -4,7 +4,7 @@
 //! [`CLEAR_BELOW`]. defib counts by the raft term, which every election raises. (With pre-vote, the default, a member
 //! that is only cut off does not raise it.)
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "etcd changes its leader again and again",
     next: &["Look for slow disks and busy hosts: `defib check`."],
     without_talos: &[],
-    part: Part::Store,
+    part: Component::Store,
     ill: Ill::Slow,
     class: Class::Risk,
     tags: &[],

@@ -5,7 +5,7 @@
 
 use super::word::absent;
 use crate::diagnosis::without_talos::{ETCD_LOG, ETCDCTL};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, TalosServices};
@@ -26,7 +26,7 @@ pub(crate) static RULE: Rule = Rule {
         "Let it vote. Find the ID: `etcdctl member list`. Then: `etcdctl member promote ID`.",
         ETCD_LOG,
     ],
-    part: Part::Joined,
+    part: Component::Joined,
     ill: Ill::Away,
     class: Class::Risk,
     tags: &[],

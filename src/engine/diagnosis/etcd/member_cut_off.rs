@@ -9,7 +9,7 @@
 
 use super::word::{Word, word};
 use crate::diagnosis::without_talos::ETCD_LOG;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
@@ -29,7 +29,7 @@ pub(crate) static RULE: Rule = Rule {
         ETCD_LOG,
         BUSY,
     ],
-    part: Part::Member,
+    part: Component::Member,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -3,7 +3,7 @@
 
 use super::word::{closed, gone};
 use crate::diagnosis::without_talos::{END_BACK_OFF, ETCD_LOG, KUBELET_LOG};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Failure, ProbeKind, TalosServices};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         "If the log names no cause, and the other members work, reboot the node: `talosctl -n {address} reboot`.",
     ],
     without_talos: &[ETCD_LOG, KUBELET_LOG, END_BACK_OFF],
-    part: Part::Member,
+    part: Component::Member,
     ill: Ill::Dead,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

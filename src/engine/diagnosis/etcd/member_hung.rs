@@ -6,7 +6,7 @@
 
 use super::word::{absent, waits};
 use crate::diagnosis::without_talos::ETCD_LOG;
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{NodeName, ProbeKind, TalosServices};
@@ -26,7 +26,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it hangs again, check its disk: `df -h /var/lib/etcd` and `dmesg -T | tail`.",
         ETCD_LOG,
     ],
-    part: Part::Member,
+    part: Component::Member,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Spare),
     tags: &[Tag::ComesAndGoes],

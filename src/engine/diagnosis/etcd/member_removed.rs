@@ -4,7 +4,7 @@
 //! member to a cluster of its own removes all others (k3s-io/k3s 11992).
 
 use crate::diagnosis::without_talos::REPLACE;
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdMember, EtcdMembers, Failure, ProbeKind, TalosServices};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "If a tool manages this cluster, see why it removed the member. Then erase the old data and join again: `defib recover --playbook replace-removed-member --node {node}`. It needs a talosconfig with the role os:admin.",
     ],
     without_talos: &["Its data is out of date, and the other members do not need it. See who removed it.", REPLACE],
-    part: Part::Member,
+    part: Component::Member,
     ill: Ill::Wrong,
     class: Class::Degraded(Loss::Spare),
     tags: &[Tag::NoMember],

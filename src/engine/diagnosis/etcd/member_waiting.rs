@@ -6,7 +6,7 @@
 
 use super::word::{absent, waits};
 use crate::diagnosis::without_talos::ETCD_LOG;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -24,7 +24,7 @@ pub(crate) static RULE: Rule = Rule {
         "Wait, and do not restart {node}: etcd would begin anew. A large database can take 15 minutes.",
         ETCD_LOG,
     ],
-    part: Part::Joined,
+    part: Component::Joined,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::diagnosis::without_talos::ETCDCTL;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
@@ -28,7 +28,7 @@ pub(crate) static RULE: Rule = Rule {
         "On each node: `etcdctl endpoint status -w table`. The side with a leader and more than half of the members is current.",
         "Change nothing before you know which side that is.",
     ],
-    part: Part::Peers,
+    part: Component::Peers,
     ill: Ill::Wrong,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -4,7 +4,7 @@
 //! Up to 1.13 Talos shows them on etcd's client port, from 1.14 on a port of their own, which `etcd-metrics` names in
 //! the configuration. If the configuration does not ask for metrics, this rule reports nothing.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "In `/etc/kubernetes/manifests/etcd.yaml` on {node}: `--listen-metrics-urls=http://127.0.0.1:2381,http://{address}:2381`. Let only defib's host reach that port.",
         "In defib.yaml: `etcd-metrics: http://:2381`. defib puts each node's address before the port.",
     ],
-    part: Part::Member,
+    part: Component::Member,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

@@ -5,7 +5,7 @@
 
 use super::slow_disk::FSYNC_FROM;
 use crate::diagnosis::without_talos::ETCDCTL;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdMetrics, ProbeKind};
@@ -27,7 +27,7 @@ pub(crate) static RULE: Rule = Rule {
         "Defragment it: `etcdctl defrag --command-timeout 120s`.",
         "If that does not help, delete objects, or raise `--quota-backend-bytes` in `/etc/kubernetes/manifests/etcd.yaml`.",
     ],
-    part: Part::Data,
+    part: Component::Data,
     ill: Ill::Aside,
     class: Class::Risk,
     tags: &[],

@@ -2,7 +2,7 @@
 //! or lead.
 
 use super::word;
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
         "See which members answer: `defib check`.",
         "Check that the members reach each other on port 2380: `nc -zvw3 {other} 2380`.",
     ],
-    part: Part::Store,
+    part: Component::Store,
     ill: Ill::Silent,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::NoWrites, "etcd has no leader")],

@@ -5,7 +5,7 @@
 //! `reclaim-space` does that.
 
 use crate::diagnosis::without_talos::ETCDCTL;
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -25,7 +25,7 @@ pub(crate) static RULE: Rule = Rule {
         "Drop old revisions: `etcdctl compact --physical --command-timeout 120s $(etcdctl endpoint status -w json | grep -o '\"revision\":[0-9]*' | cut -d: -f2)`.",
         "On each control-plane node: `etcdctl defrag --command-timeout 120s`. Then once: `etcdctl alarm disarm`.",
     ],
-    part: Part::Data,
+    part: Component::Data,
     ill: Ill::Wrong,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::NoWrites, "etcd is full")],

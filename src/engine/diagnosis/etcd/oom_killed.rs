@@ -5,7 +5,7 @@
 
 use crate::diagnosis::apiserver::oom_killed::{MORE, killed};
 use crate::diagnosis::memory::ETCD;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "etcd on {node} was OOM-killed",
     next: &[MORE, "If etcd grows at every start, take back the last change of its settings, such as its compaction."],
     without_talos: &[],
-    part: Part::EtcdMemory,
+    part: Component::EtcdMemory,
     ill: Ill::Dead,
     class: Class::Risk,
     tags: &[],

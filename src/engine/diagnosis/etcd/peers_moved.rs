@@ -5,7 +5,7 @@
 
 use core::net::{IpAddr, SocketAddr};
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind};
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
         "Then move one node at a time.",
     ],
     without_talos: &[],
-    part: Part::Peers,
+    part: Component::Peers,
     ill: Ill::Wrong,
     class: Class::Risk,
     tags: &[],

@@ -7,7 +7,7 @@
 //! read may still serve.
 
 use super::word::{Count, count};
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{NodeName, ProbeKind};
@@ -23,7 +23,7 @@ pub(crate) static RULE: Rule = Rule {
         "If all members run, look for what slows them down: a busy CPU, or a slow disk.",
     ],
     without_talos: &[],
-    part: Part::Store,
+    part: Component::Store,
     ill: Ill::Silent,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::NoWrites, "etcd has no quorum"), Tag::ComesAndGoes],

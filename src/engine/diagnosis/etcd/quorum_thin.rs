@@ -8,7 +8,7 @@
 //! which takes 20 minutes.
 
 use super::word::{Word, word};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, TalosServices};
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "etcd cannot lose another member",
     next: &["Repair the missing member before you restart any node. `defib explain` shows what is wrong with it."],
     without_talos: &[],
-    part: Part::Spare,
+    part: Component::Spare,
     ill: Ill::Aside,
     class: Class::Risk,
     tags: &[],

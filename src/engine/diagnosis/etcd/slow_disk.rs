@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, ProbeKind};
@@ -25,7 +25,7 @@ pub(crate) static RULE: Rule = Rule {
         "etcd needs a p99 WAL fsync below 10 ms.",
     ],
     without_talos: &[],
-    part: Part::Wal,
+    part: Component::Wal,
     ill: Ill::Slow,
     class: Class::Risk,
     tags: &[],

@@ -5,7 +5,7 @@
 //! `etcd_network_peer_sent_failures_total` stays flat. etcd's own log says of the same: "leader failed to send out
 //! heartbeat on time; took too long, leader is overloaded likely from slow disk". Source: incident A of 2026-02.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "etcd on {node} gets too little CPU or disk time",
     next: &["Find what uses the CPU or the disk of {node} and of its host, and limit it."],
     without_talos: &["Find what uses the CPU or the disk of {node} and of its host: `top`, `iostat -x 1 5`."],
-    part: Part::Wal,
+    part: Component::Wal,
     ill: Ill::Slow,
     class: Class::Risk,
     tags: &[],

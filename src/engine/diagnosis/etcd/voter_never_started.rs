@@ -4,7 +4,7 @@
 //! 2275). A member gets its name when it first starts. So one without a name has no data.
 
 use crate::diagnosis::without_talos::ETCDCTL;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdMembers, ProbeKind};
@@ -25,7 +25,7 @@ pub(crate) static RULE: Rule = Rule {
         "Start etcd at that address. Or remove the voter while etcd has quorum: `etcdctl member remove ID`.",
         "If etcd had only one member before, start that one once with `--force-new-cluster`. Nothing is lost: the new voter has no data.",
     ],
-    part: Part::Peers,
+    part: Component::Peers,
     ill: Ill::Wrong,
     class: Class::Risk,
     tags: &[],

@@ -7,7 +7,7 @@
 
 use super::judged;
 use super::who::{beside_memory, uses_cpu};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{HypervisorHost, ProbeKind};
@@ -24,7 +24,7 @@ pub(crate) static RULE: Rule = Rule {
         "When {own-host} is calm, move that VM away. Run this there: `qm migrate {neighbour} {host} --online --with-local-disks`.",
     ],
     without_talos: &[],
-    part: Part::HostLoad,
+    part: Component::HostLoad,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

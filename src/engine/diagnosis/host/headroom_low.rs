@@ -6,7 +6,7 @@
 
 use super::judged;
 use super::who::beside_memory;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{HypervisorHost, ProbeKind};
@@ -23,7 +23,7 @@ pub(crate) static RULE: Rule = Rule {
         "Or choose a VM that needs less memory than it has. On {own-host}: `qm set VMID --memory MIB`, and start it again.",
     ],
     without_talos: &[],
-    part: Part::HostLoad,
+    part: Component::HostLoad,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

@@ -2,7 +2,7 @@
 //! (corosync/corosync 705).
 
 use super::judged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{HypervisorHost, ProbeKind};
@@ -14,7 +14,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the Proxmox cluster beneath {node} has no quorum",
     next: &["See which hosts are missing, on any host: `pvecm status`. Start them, or repair their network."],
     without_talos: &[],
-    part: Part::Manager,
+    part: Component::Manager,
     ill: Ill::Wrong,
     class: Class::Risk,
     tags: &[],

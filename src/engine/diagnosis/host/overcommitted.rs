@@ -6,7 +6,7 @@
 use super::headroom_low::unknown_sum;
 use super::judged;
 use super::who::beside_memory;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{HypervisorHost, ProbeKind};
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
         "When {own-host} is calm, move a VM away. Run this there: `qm migrate {guest} {host} --online --with-local-disks`. Or give VMs fewer CPUs or less memory.",
     ],
     without_talos: &[],
-    part: Part::HostLoad,
+    part: Component::HostLoad,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

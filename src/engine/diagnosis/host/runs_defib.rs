@@ -3,7 +3,7 @@
 //! This is advice, and is reported once for the cluster, because the machines are healthy. But defib fails together
 //! with the host, and runs late while other guests use the host's CPU time.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{DefibPlace, HypervisorHost, ProbeKind};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         "Give defib more CPU time than other guests get. Run this on {defib-host}: `{prioritise-defib}`.",
     ],
     without_talos: &[],
-    part: Part::Host,
+    part: Component::Host,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

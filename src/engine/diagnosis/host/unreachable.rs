@@ -3,7 +3,7 @@
 //! If only the hypervisor's interface fails or refuses defib, the host's kernel still answers. Then the host is not
 //! unreachable, but what the hypervisor would report is unknown.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -15,7 +15,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the hypervisor host of {node} does not answer",
     next: &["Check the power and network of {own-host}, at its console or its remote management (BMC)."],
     without_talos: &[],
-    part: Part::Host,
+    part: Component::Host,
     ill: Ill::Away,
     class: Class::Risk,
     tags: &[],

@@ -5,7 +5,7 @@
 //! host take nothing.
 
 use super::{MIB, judged};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
         "If Terraform or Pulumi manages the VM, turn off ballooning there, too.",
     ],
     without_talos: &[],
-    part: Part::Balloon,
+    part: Component::Balloon,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::judged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the virtual machine of {node} is locked by a backup, a migration or another task",
     next: &["Wait until the task ends. If none runs any more, remove the lock on {own-host}: `qm unlock {vm}`."],
     without_talos: &[],
-    part: Part::Task,
+    part: Component::Task,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

@@ -5,7 +5,7 @@
 //! because there may be something to read on its console first.
 
 use super::{judged, unless_unknown};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the virtual machine of {node} has crashed",
     next: &["Read the last lines on its console. Then restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`."],
     without_talos: &[],
-    part: Part::Vm,
+    part: Component::Vm,
     ill: Ill::Wrong,
     class: Class::Degraded(Loss::Api),
     tags: &[],

@@ -4,7 +4,7 @@
 //! (ionos-cloud/cluster-api-provider-proxmox 856).
 
 use super::judged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, StoppedBy, VirtualMachine, VmState};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         "Do not try to start the VM. Remove the member of {node} from etcd, and add a new control-plane node.",
     ],
     without_talos: &[],
-    part: Part::Vm,
+    part: Component::Vm,
     ill: Ill::Wrong,
     class: Class::Degraded(Loss::Api),
     tags: &[],

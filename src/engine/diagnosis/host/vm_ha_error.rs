@@ -2,7 +2,7 @@
 //! disables the resource and enables it again.
 
 use super::judged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{HA_ERROR, ProbeKind, VirtualMachine};
@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
         "While etcd works on all other nodes, let HA begin again. This stops the VM if it runs: `ha-manager set vm:{vm} --state disabled`, then `ha-manager set vm:{vm} --state started`.",
     ],
     without_talos: &[],
-    part: Part::Manager,
+    part: Component::Manager,
     ill: Ill::Wrong,
     class: Class::Risk,
     tags: &[],

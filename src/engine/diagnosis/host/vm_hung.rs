@@ -4,7 +4,7 @@
 //! because a reset goes through the same QEMU. Only an operator should end the process, after a look at the storage.
 
 use super::judged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "When the storage works again and the VM does not, restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`.",
     ],
     without_talos: &[],
-    part: Part::Vm,
+    part: Component::Vm,
     ill: Ill::Silent,
     class: Class::Risk,
     tags: &[],

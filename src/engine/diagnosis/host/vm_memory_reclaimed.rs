@@ -4,7 +4,7 @@
 //! pinned the memory of these machines.
 
 use super::judged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "If Terraform or Pulumi manages the VM, turn off ballooning there, too.",
     ],
     without_talos: &[],
-    part: Part::Balloon,
+    part: Component::Balloon,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

@@ -4,7 +4,7 @@
 //! This rule judges how much memory the machine was given. `machine-memory-short` judges how much of it is left.
 
 use super::{MIB, judged};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "If Terraform or Pulumi manages the VM, change its memory there, too.",
     ],
     without_talos: &[],
-    part: Part::Vm,
+    part: Component::Vm,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

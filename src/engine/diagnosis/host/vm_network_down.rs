@@ -6,7 +6,7 @@
 use super::judged;
 use crate::diagnosis::machine::host_starved::lack;
 use crate::diagnosis::machine::unreachable;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{NodeName, ProbeKind, VirtualMachine, VmState};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "Look at the VM's console for its address and its link. Check its bridge, VLAN and firewall on {own-host}: `qm config {vm}`.",
     ],
     without_talos: &[],
-    part: Part::VmNetwork,
+    part: Component::VmNetwork,
     ill: Ill::Wrong,
     class: Class::Degraded(Loss::Api),
     tags: &[],

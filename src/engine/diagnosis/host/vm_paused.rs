@@ -4,7 +4,7 @@
 //! (`io-error`: no space, no storage) has a state of its own, because a resume fixes nothing then.
 
 use super::{judged, unless_unknown};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         "Then resume the VM on {own-host}: `qm resume {vm}`.",
     ],
     without_talos: &[],
-    part: Part::Vm,
+    part: Component::Vm,
     ill: Ill::Away,
     class: Class::Degraded(Loss::Api),
     tags: &[],

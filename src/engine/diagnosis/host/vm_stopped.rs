@@ -4,7 +4,7 @@
 //! person. A machine that was shut down while a backup reads it keeps its process, but is as off as any other.
 
 use super::{judged, unless_unknown};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, StoppedBy, VirtualMachine};
@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the virtual machine of {node} is stopped",
     next: &["If nobody stopped it on purpose, start it on {own-host}: `qm start {vm}`."],
     without_talos: &[],
-    part: Part::Vm,
+    part: Component::Vm,
     ill: Ill::Dead,
     class: Class::Degraded(Loss::Api),
     tags: &[],

@@ -6,7 +6,7 @@
 //! were given 1024, and the workers kept 100.
 
 use super::judged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, VirtualMachine};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "If Terraform or Pulumi manages the VM, change `cpu.units` there, too.",
     ],
     without_talos: &[],
-    part: Part::Vm,
+    part: Component::Vm,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, ProbeKind, VirtualMachine};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "While all members of etcd work, move one control-plane VM to another host. On {voter-host}: `qm migrate {voter} {free-host} --online --with-local-disks`.",
     ],
     without_talos: &[],
-    part: Part::Host,
+    part: Component::Host,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

@@ -5,7 +5,7 @@
 //! (`KubeletCrashLoopBackOffMax`, beta), and Talos passes it on from `machine.kubelet.extraConfig`. Left out: asking
 //! the kubelet for its configuration, which needs a right to proxy to nodes.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{KubeletLog, ProbeKind};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "On Talos it belongs under `machine.kubelet.extraConfig`. If the configuration has a document `KubeletConfig` (1.14 and newer), under `config` there.",
     ],
     without_talos: &[],
-    part: Part::Kubelet,
+    part: Component::Kubelet,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

@@ -3,7 +3,7 @@
 //!
 //! Not here: etcd or the kubelet does not run (`machine-starting`, and their own findings).
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, TalosServices};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it belongs to an extension, configure the extension or remove it. Give this image to no other node.",
     ],
     without_talos: &[],
-    part: Part::Machine,
+    part: Component::Machine,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{NodeName, ProbeKind, TalosMachine};
@@ -24,7 +24,7 @@ pub(crate) static RULE: Rule = Rule {
         "If all nodes are off by the same time, check their time server, and defib's host: `date`.",
     ],
     without_talos: &[],
-    part: Part::Clock,
+    part: Component::Clock,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

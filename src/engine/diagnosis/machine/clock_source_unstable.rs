@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::kernel_stalled::logged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Stalled};
@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the clock source of {node} is unstable",
     next: &["Check the clock: `talosctl -n {address} time`.", "See whether the hypervisor paused or moved the VM."],
     without_talos: &[],
-    part: Part::Clock,
+    part: Component::Clock,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::kernel_stalled::logged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Stalled};
@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
         "Stop what opens so many connections, or raise `net.netfilter.nf_conntrack_max` under `machine.sysctls`.",
     ],
     without_talos: &[],
-    part: Part::Network,
+    part: Component::Network,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

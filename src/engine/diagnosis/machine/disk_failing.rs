@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "Take a snapshot of etcd now: `defib snapshot`. Then replace the disk.",
     ],
     without_talos: &[],
-    part: Part::Disk,
+    part: Component::Disk,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

@@ -6,7 +6,7 @@
 //! can reach it on an empty disk, too.
 
 use super::disk_low;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Filesystem, ProbeKind};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "a disk of {node} is full",
     next: &["See what fills it: `talosctl -n {address} usage /var --depth 2`.", "Free space now, or enlarge the disk."],
     without_talos: &[],
-    part: Part::Disk,
+    part: Component::Disk,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

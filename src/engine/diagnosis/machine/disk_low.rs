@@ -5,7 +5,7 @@
 //! of pods are left out. This finding explains no other, because programs on the node can still write (see
 //! `machine-disk-full`).
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Filesystem, ProbeKind};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "a disk of {node} is nearly full",
     next: &["See what fills it: `talosctl -n {address} usage /var --depth 2`."],
     without_talos: &[],
-    part: Part::Disk,
+    part: Component::Disk,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

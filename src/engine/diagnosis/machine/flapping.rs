@@ -4,7 +4,7 @@
 //! because the boot time that a machine reports moves with its clock. Source: incident A. Its operators asked for
 //! watchdogs, and a reset by a watchdog should be seen.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, TalosMachine};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "{node} rebooted several times within an hour",
     next: &["See why: `talosctl -n {address} dmesg`. Check its power supply and its hypervisor, too."],
     without_talos: &[],
-    part: Part::Machine,
+    part: Component::Machine,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

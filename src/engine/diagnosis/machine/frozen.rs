@@ -5,7 +5,7 @@
 //! time. If the kernel does not answer either, the finding is `machine-unreachable`. Source: incident A of 2026-02, in
 //! which one node froze completely while its address still answered.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -25,7 +25,7 @@ pub(crate) static RULE: Rule = Rule {
         "Power-cycle {node} in its hypervisor or at its console.",
         "If it freezes again, check its storage.",
     ],
-    part: Part::Machine,
+    part: Component::Machine,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Api),
     tags: &[],

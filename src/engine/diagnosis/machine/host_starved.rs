@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::host::who::uses_cpu;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{HypervisorHost, NodeName, ProbeKind, VirtualMachine};
@@ -32,7 +32,7 @@ pub(crate) static RULE: Rule = Rule {
         "Give {node} more CPU time than the workers get, on {own-host}: `{prioritise}`.",
     ],
     without_talos: &[],
-    part: Part::Cpu,
+    part: Component::Cpu,
     ill: Ill::Slow,
     class: Class::Risk,
     tags: &[],

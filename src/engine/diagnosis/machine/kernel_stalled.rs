@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Stalled};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "tasks hang on {node}",
     next: &["See what they wait for: `talosctl -n {address} dmesg`.", "Check the disk, and the load of the host."],
     without_talos: &[],
-    part: Part::Kernel,
+    part: Component::Kernel,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

@@ -1,6 +1,6 @@
 //! Talos reports that the kubelet does not run.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Service, TalosServices};
@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
         "If nobody upgrades or restarts the node, start it: `talosctl -n {address} service kubelet start`.",
     ],
     without_talos: &[],
-    part: Part::Kubelet,
+    part: Component::Kubelet,
     ill: Ill::Dead,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use crate::action::RestartableService;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::ledger::Undone;
@@ -23,7 +23,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "a restart by defib was cut off and left the kubelet of {node} stopped",
     next: &["Start it: `talosctl -n {address} service kubelet start`."],
     without_talos: &[],
-    part: Part::Kubelet,
+    part: Component::Kubelet,
     ill: Ill::Wrong,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

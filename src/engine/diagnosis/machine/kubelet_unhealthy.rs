@@ -1,6 +1,6 @@
 //! The kubelet runs, but fails Talos's health check. The waits are those of `runtime-unhealthy`, for the same reason.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::observation::{ProbeKind, TalosServices};
 use crate::reason::reason;
@@ -15,7 +15,7 @@ pub(crate) static RULE: Rule = Rule {
         "If the log names no cause, restart it: `talosctl -n {address} service kubelet restart`.",
     ],
     without_talos: &[],
-    part: Part::Kubelet,
+    part: Component::Kubelet,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -8,7 +8,7 @@
 //! usually takes.
 
 use super::runtime_unhealthy::ill;
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Service, TalosServices};
@@ -24,7 +24,7 @@ pub(crate) static RULE: Rule = Rule {
         "Restart it: `talosctl -n {address} service kubelet restart`.",
     ],
     without_talos: &[],
-    part: Part::Kubelet,
+    part: Component::Kubelet,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Spare),
     tags: &[Tag::OnlyWithTalos],

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Apiserver, EtcdStatus, Failure, ProbeKind, Stage, Target};
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
         "Give the node, its bridge, its switch and every tunnel on the way the same MTU.",
     ],
     without_talos: &[],
-    part: Part::Network,
+    part: Component::Network,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

@@ -3,7 +3,7 @@
 //! The control plane's controller drains the node, removes its member from etcd, and deletes its machine
 //! (kubernetes-sigs/cluster-api, `controlplane/kubeadm`).
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Replaced};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "When {node} is gone, replace it by its successor in defib.yaml, and run `defib reload`.",
     ],
     without_talos: &[],
-    part: Part::Machine,
+    part: Component::Machine,
     ill: Ill::Wrong,
     class: Class::Risk,
     tags: &[],

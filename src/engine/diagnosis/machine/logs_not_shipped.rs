@@ -4,7 +4,7 @@
 //! says. defib cannot read that setting, because the machine configuration holds secrets. So defib listens for the log
 //! lines themselves.
 
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
         "Make Talos send its logs to defib, and open the port of `logs.listen` to the nodes. `defib audit` prints the patch.",
     ],
     without_talos: &[],
-    part: Part::Talos,
+    part: Component::Talos,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[Tag::OnlyWithTalos],

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::diagnosis::apiserver::oom_killed::{MORE, REQUEST};
 use crate::diagnosis::memory::{self, MIB};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, TalosMachine};
@@ -25,7 +25,7 @@ pub(crate) static RULE: Rule = Rule {
         REQUEST,
     ],
     without_talos: &[],
-    part: Part::Memory,
+    part: Component::Memory,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

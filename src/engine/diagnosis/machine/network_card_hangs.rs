@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::kernel_stalled::logged;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Stalled};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "Turn off its offloads (TSO, GSO) and its power saving, or use another card.",
     ],
     without_talos: &[],
-    part: Part::Network,
+    part: Component::Network,
     ill: Ill::Short,
     class: Class::Risk,
     tags: &[],

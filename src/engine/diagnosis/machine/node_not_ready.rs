@@ -4,7 +4,7 @@
 //! only after the node's API server and the VIP have worked for long enough for the kubelet to report.
 
 use crate::diagnosis::apiserver::node_leases_stopped::longest_watched;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Apiserver, NodeLeases, NodeName, ProbeKind, TalosServices};
@@ -25,7 +25,7 @@ pub(crate) static RULE: Rule = Rule {
         "See why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.",
         "If both run, see the reason under Conditions: `kubectl describe node {node}`.",
     ],
-    part: Part::Kubelet,
+    part: Component::Kubelet,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{NodeName, ProbeKind, Stall, Stalled};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it began with an upgrade of Talos, go back: `talosctl -n {address} rollback`. Else undo the last change of the machine configuration.",
     ],
     without_talos: &[],
-    part: Part::Kubelet,
+    part: Component::Kubelet,
     ill: Ill::Wrong,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, TalosMachine};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         "If nobody reset it, check its power supply, and its console or its host's log for a kernel panic or a watchdog.",
     ],
     without_talos: &[],
-    part: Part::Machine,
+    part: Component::Machine,
     ill: Ill::Aside,
     class: Class::Risk,
     tags: &[],

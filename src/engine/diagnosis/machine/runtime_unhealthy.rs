@@ -7,7 +7,7 @@
 //! and healthy at the next answer (siderolabs/talos, internal/app/machined/pkg/system/health). A busy machine misses a
 //! check now and then. So the finding opens after four misses in a row, and closes after two answers in a row.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Service, TalosServices};
@@ -23,7 +23,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it does not recover, reboot the node: `talosctl -n {address} reboot`.",
     ],
     without_talos: &[],
-    part: Part::Runtime,
+    part: Component::Runtime,
     ill: Ill::Silent,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -4,7 +4,7 @@
 //! as the right time. A service that has failed during the boot has a finding of its own.
 
 use crate::diagnosis::etcd::word::refuses_everything;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{NodeName, ProbeKind, TalosServices};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it waits for the time, check its time server: `talosctl -n {address} time`.",
     ],
     without_talos: &[],
-    part: Part::Machine,
+    part: Component::Machine,
     ill: Ill::Away,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -3,7 +3,7 @@
 //! That certificate is valid for 24 hours, and Talos renews it after 12 (Talos 1.13, `secrets/api.go`). So it is judged
 //! by its own lifetime. No restart is advised: the cluster loses nothing, and a rebooted machine would hide the reason.
 
-use crate::diagnosis::{Ill, Part, Rule, Tag, observer::credential_expiring::ends, servers};
+use crate::diagnosis::{Component, Ill, Rule, Tag, observer::credential_expiring::ends, servers};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Served, ServerCertificate};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         "When it has expired, nobody can reach Talos on {node}. etcd and the API server go on.",
     ],
     without_talos: &[],
-    part: Part::Talos,
+    part: Component::Talos,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[Tag::OnlyWithTalos],

@@ -1,7 +1,7 @@
 //! A machine whose Talos no longer answers, while its other servers do. The cluster loses nothing, but defib cannot
 //! repair the node through Talos.
 
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Failure, ProbeKind};
@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it fails, too, look at the node's console. To repair the node, reboot it there or at its hypervisor.",
     ],
     without_talos: &[],
-    part: Part::Talos,
+    part: Component::Talos,
     ill: Ill::Aside,
     class: Class::Risk,
     tags: &[Tag::OnlyWithTalos],

@@ -4,7 +4,7 @@
 //! or if it finds its disk too late (siderolabs/talos 9927). defib does not ask a server that it does not trust, so the
 //! first step confirms it.
 
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Failure, ProbeKind, TlsFault};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it comes up like this again, apply its configuration: `talosctl -n {address} apply-config --insecure -f controlplane.yaml`.",
     ],
     without_talos: &[],
-    part: Part::Machine,
+    part: Component::Machine,
     ill: Ill::Wrong,
     class: Class::Degraded(Loss::Api),
     tags: &[Tag::OnlyWithTalos],

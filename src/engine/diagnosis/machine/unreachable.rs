@@ -1,6 +1,6 @@
 //! A machine that does not answer on any port: neither its programs nor its kernel do.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Seen};
@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it runs, check the network and the firewall between defib and {address}: `ping {address}`.",
     ],
     without_talos: &[],
-    part: Part::Machine,
+    part: Component::Machine,
     ill: Ill::Dead,
     class: Class::Degraded(Loss::Api),
     tags: &[],

@@ -4,7 +4,7 @@
 //! machine whose Talos has stopped. In incident A of 2026-02 a node was frozen for hours, and nobody could reach it.
 //! defib reads the resource `WatchdogTimerStatuses.runtime.talos.dev`, which exists only while Talos feeds a watchdog.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, TalosMachine};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "Turn it on: `talosctl -n {address} patch mc -p '{apiVersion: v1alpha1, kind: WatchdogTimerConfig, device: /dev/watchdog0, timeout: 1m}'`.",
     ],
     without_talos: &[],
-    part: Part::Machine,
+    part: Component::Machine,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

@@ -1,6 +1,6 @@
 //! The last scheduled snapshot of etcd failed. The next one may fail, too.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -12,7 +12,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the last snapshot of etcd failed",
     next: &["Take one now: `defib snapshot`. It shows what is wrong."],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

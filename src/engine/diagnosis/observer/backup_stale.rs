@@ -3,7 +3,7 @@
 //! The limit is two intervals, so one snapshot that was put off (an outage, a run under way) or that failed opens no
 //! finding. No guide gives a figure: etcd's and Talos's say "regularly".
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the newest snapshot of etcd is too old",
     next: &["Take one now: `defib snapshot`.", "Then see why the schedule failed: `defib history`."],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

@@ -1,6 +1,6 @@
 //! defib cannot read Cluster API, or finds no Machine for a node. That blocks nothing, so people must know of it.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Facts, ProbeKind};
@@ -17,7 +17,7 @@ pub(crate) static RULE: Rule = Rule {
         "If a node has no Machine, give the node the name or the address of its Machine in defib.yaml.",
     ],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

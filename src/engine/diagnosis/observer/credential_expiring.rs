@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::without_talos::{ISSUE, PUT};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Credential, ProbeKind, renewed_before_end};
@@ -26,7 +26,7 @@ pub(crate) static RULE: Rule = Rule {
         "Put the new files in place of the old ones. If defib runs as a service: `sudo systemctl restart defib`. If a CA expires, replace the CA first.",
     ],
     without_talos: &[ISSUE, PUT, "If a CA expires, replace the CA first."],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

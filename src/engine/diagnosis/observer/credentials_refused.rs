@@ -2,7 +2,7 @@
 //! role was taken away. The servers run, but report nothing to defib.
 
 use crate::diagnosis::without_talos::{ISSUE, PUT};
-use crate::diagnosis::{Ill, Part, Rule, Tag, servers};
+use crate::diagnosis::{Component, Ill, Rule, Tag, servers};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::reason::reason;
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "Put the new files in place of the old ones. If defib runs as a service: `sudo systemctl restart defib`.",
     ],
     without_talos: &["Check the clock of defib's host: `date`.", ISSUE, PUT],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[Tag::Blinds],

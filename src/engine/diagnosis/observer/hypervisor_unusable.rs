@@ -2,7 +2,7 @@
 //! node's virtual machine is not found there. A token expires and a certificate is renewed on a quiet day. Nothing else
 //! would say so before a repair fails.
 
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::look::Look;
@@ -21,7 +21,7 @@ pub(crate) static RULE: Rule = Rule {
         "If a VM is not found, write its number for the node in defib.yaml, such as `vm: 101`. `qm list` on its host shows it.",
     ],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[Tag::Blinds],

@@ -3,7 +3,7 @@
 //! Any answer disproves that: from a network check address, from a target of this cluster, or from one of another
 //! cluster. An answer that reports an error counts, too.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Loss, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Observation, Path, ProbeKind, Seen, Target, Why};
@@ -18,7 +18,7 @@ pub(crate) static RULE: Rule = Rule {
         "Check the network of defib's host: `ip route`, then `ping` its gateway. defib judges the cluster again as soon as anything answers.",
     ],
     without_talos: &[],
-    part: Part::Sight,
+    part: Component::Sight,
     ill: Ill::Away,
     class: Class::Degraded(Loss::Spare),
     tags: &[],

@@ -3,7 +3,7 @@
 //! Raised from [`RAISED_FROM`] by which defib's timers run late, clear below [`CLEAR_BELOW`]. The limit is a third of
 //! the shortest deadline, 1.5 s. This finding explains no other.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::threshold::{Side, Threshold, Unit};
@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "defib's host is too busy for defib to measure well",
     next: &["Give defib's host more CPU time, or move other work away: `top`."],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

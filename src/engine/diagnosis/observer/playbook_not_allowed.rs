@@ -3,7 +3,7 @@
 //!
 //! An older version may have accepted the same file, so defib starts with it.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::view::View;
@@ -14,7 +14,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "defib.yaml lists a playbook that defib will not run by itself",
     next: &["See what to write in defib.yaml: `defib config check`.", "Then load the file: `defib reload`."],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

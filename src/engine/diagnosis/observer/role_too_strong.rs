@@ -6,7 +6,7 @@
 //! does not use more rights protects nobody; a certificate without them does.
 
 use crate::diagnosis::without_talos::ISSUE;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Credential, ProbeKind};
@@ -23,7 +23,7 @@ pub(crate) static RULE: Rule = Rule {
         "For Kubernetes: `defib credentials issue --from controlplane.yaml --out pki --force`.",
     ],
     without_talos: &["Use a certificate with fewer rights.", ISSUE],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[],

@@ -4,7 +4,7 @@
 //! Talos lets `os:operator` (and `os:admin`) restart services and machines; `os:reader` may see everything and change
 //! nothing. If no playbook is allowed, that is enough.
 
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         "Make a new one, and put it in place of the old one: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
     ],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[Tag::OnlyWithTalos],

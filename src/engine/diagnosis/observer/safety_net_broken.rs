@@ -3,7 +3,7 @@
 //! The receivers and `metrics-listen` serve all clusters, so the finding opens in each. Left out: snapshots, which have
 //! findings of their own.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Facts, ProbeKind, Target};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "See what each receiver answers: `defib notify test`.",
     ],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

@@ -3,7 +3,7 @@
 //! Talos's own documentation warns of that: the VIP needs etcd, and Talos's API must work without it. defib connects to
 //! each machine directly, whatever the file says. People and scripts that use the same file do not.
 
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::ProbeKind;
@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the talosconfig uses the virtual address (VIP) as an endpoint",
     next: &["Use the nodes' own addresses: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Advice,
     tags: &[Tag::OnlyWithTalos],

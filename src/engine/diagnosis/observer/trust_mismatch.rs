@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::diagnosis::{Ill, Part, Rule, Tag, servers, servers::Server};
+use crate::diagnosis::{Component, Ill, Rule, Tag, servers, servers::Server};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{NodeName, TlsFault};
@@ -24,7 +24,7 @@ pub(crate) static RULE: Rule = Rule {
         "If the cluster has a new CA, give defib its file. If only one node differs, check which machine has its address.",
     ],
     without_talos: &[],
-    part: Part::Own,
+    part: Component::Own,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[Tag::Blinds],

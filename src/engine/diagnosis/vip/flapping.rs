@@ -4,7 +4,7 @@
 //! way, and the VIP moves with an election. A repair that makes a node give up the VIP only adds a move, so
 //! `vip-settled` blocks it.
 
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Target};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the virtual address (VIP) moves from node to node",
     next: &["Look for API servers that come and go: `defib history`."],
     without_talos: &[],
-    part: Part::Vip,
+    part: Component::Vip,
     ill: Ill::Aside,
     class: Class::Risk,
     tags: &[],

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{EtcdStatus, NodeName, ProbeKind, Target};
@@ -20,7 +20,7 @@ pub(crate) static RULE: Rule = Rule {
         "Check the network and the firewall between defib's host and that node.",
     ],
     without_talos: &[],
-    part: Part::Vip,
+    part: Component::Vip,
     ill: Ill::Aside,
     class: Class::Risk,
     tags: &[Tag::BypassVip],

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::diagnosis::without_talos::USE_A_NODE;
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Facts, NodeName, ProbeKind, Target};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         "Check that the endpoint, {vip}, still points to it.",
     ],
     without_talos: &[],
-    part: Part::Vip,
+    part: Component::Vip,
     ill: Ill::Wrong,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::VipUnusable, "its load balancer does not work"), Tag::BypassVip],

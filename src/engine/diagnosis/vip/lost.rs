@@ -1,7 +1,7 @@
 //! No API server answers at the VIP.
 
 use crate::diagnosis::without_talos::{HOLDER, USE_A_NODE};
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Failure, NodeName, ProbeKind, Stage, Target};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         HOLDER,
         "If none does, see the log of what moves it: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.",
     ],
-    part: Part::Vip,
+    part: Component::Vip,
     ill: Ill::Silent,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::VipUnreachable, ""), Tag::BypassVip],

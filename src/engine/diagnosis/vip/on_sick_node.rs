@@ -6,7 +6,7 @@
 //! for up to five minutes (seen on Talos 1.13.9).
 
 use crate::diagnosis::without_talos::{HOLDER, USE_A_NODE};
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{Facts, Failure, NodeName, ProbeKind, Target};
@@ -26,7 +26,7 @@ pub(crate) static RULE: Rule = Rule {
         HOLDER,
         "Let another node take it. There: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again when the API server there is ready.",
     ],
-    part: Part::Vip,
+    part: Component::Vip,
     ill: Ill::Away,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::VipUnusable, "it leads to an API server that is not ready")],

@@ -1,7 +1,7 @@
 //! The server behind the VIP refuses requests: an overloaded API server, or a proxy without a backend. Some machine
 //! holds the VIP, so it is not lost.
 
-use crate::diagnosis::{Ill, Impact, Part, Rule, Tag, apiserver::refuses::judge};
+use crate::diagnosis::{Component, Ill, Impact, Rule, Tag, apiserver::refuses::judge};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Target};
@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
         "See whether the API servers are overloaded, or check the proxy at that address.",
     ],
     without_talos: &[],
-    part: Part::Vip,
+    part: Component::Vip,
     ill: Ill::Away,
     class: Class::Outage,
     tags: &[Tag::Stops(Impact::VipUnusable, "what answers there refuses requests"), Tag::BypassVip],

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::diagnosis::without_talos::HOLDER;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Target};
@@ -30,7 +30,7 @@ pub(crate) static RULE: Rule = Rule {
         "keepalived: check that VRRP passes between them: `tcpdump -ni any proto 112`.",
         "kube-vip: `kubectl -n kube-system get lease plndr-cp-lock` names the right node. Remove the address from the other.",
     ],
-    part: Part::Vip,
+    part: Component::Vip,
     ill: Ill::Wrong,
     class: Class::Risk,
     tags: &[],

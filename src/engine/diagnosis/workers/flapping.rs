@@ -4,7 +4,7 @@
 //! version 178.
 
 use super::{judged, named, shared};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Worker, Workers};
@@ -23,7 +23,7 @@ pub(crate) static RULE: Rule = Rule {
         "On {worker}, see whether its kernel kills processes: `journalctl -k -n 100 --no-pager`.",
         "See what its kubelet complains about: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
-    part: Part::Leases,
+    part: Component::Leases,
     ill: Ill::Aside,
     class: Class::Risk,
     tags: &[],

@@ -4,7 +4,7 @@
 
 use super::{judged, named, shared};
 use crate::diagnosis::apiserver::node_leases_stopped::longest_watched;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{NodeLeases, ProbeKind, Worker};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "Look for what they share: their host, their switch, their way to the API. See all: `kubectl get nodes -o wide`.",
         "On {worker}, see why: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
-    part: Part::Leases,
+    part: Component::Leases,
     ill: Ill::Aside,
     class: Class::Risk,
     tags: &[],

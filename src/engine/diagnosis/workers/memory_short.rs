@@ -5,7 +5,7 @@
 
 use super::{judged, named};
 use crate::diagnosis::memory::{self, MIB};
-use crate::diagnosis::{Ill, Part, Rule, Tag};
+use crate::diagnosis::{Component, Ill, Rule, Tag};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{OomKill, OomReport, ProbeKind, RanOut, Worker, WorkerMachine, Workers};
@@ -22,7 +22,7 @@ pub(crate) static RULE: Rule = Rule {
         "See which process uses most of it: `talosctl -n {worker-address} processes --sort rss`.",
     ],
     without_talos: &[],
-    part: Part::Leases,
+    part: Component::Leases,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[Tag::OnlyWithTalos],

@@ -4,7 +4,7 @@
 
 use super::{judged, named};
 use crate::diagnosis::machine::host_starved::PRESSURE_FROM;
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, Worker};
@@ -16,7 +16,7 @@ pub(crate) static RULE: Rule = Rule {
     title: "the hypervisor gives workers too little CPU time",
     next: &["Move guests to another host, or limit the busiest. On {own-host}, see them: `qm list`."],
     without_talos: &[],
-    part: Part::Leases,
+    part: Component::Leases,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

@@ -4,7 +4,7 @@
 //! from inside leaves none either, so the host's own log decides.
 
 use super::{judged, named};
-use crate::diagnosis::{Ill, Part, Rule};
+use crate::diagnosis::{Component, Ill, Rule};
 use crate::finding::{Class, Scope, Subject, Verdict};
 use crate::latch::Timing;
 use crate::observation::{ProbeKind, StoppedBy, VmState, Worker};
@@ -19,7 +19,7 @@ pub(crate) static RULE: Rule = Rule {
         "If it did, make room first. Then start the VM on {own-host}: `qm start {worker-vm}`.",
     ],
     without_talos: &[],
-    part: Part::Leases,
+    part: Component::Leases,
     ill: Ill::Apart,
     class: Class::Risk,
     tags: &[],

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use defib_base::wall;
-use defib_engine::diagnosis::{self, Impact, Part, Rule, Tag};
+use defib_base::wall_clock;
+use defib_engine::diagnosis::{self, Component, Impact, Rule, Tag};
 use defib_engine::finding::{Class, Layer, Loss};
 use defib_engine::status::{OutagePeriod, Status};
 use defib_engine::time::Human;
@@ -39,7 +39,7 @@ pub(super) fn affected(state: Level, status: &Status) -> Option<String> {
 /// A further sentence about an outage that has ended; empty if there was none.
 fn last_outage(status: &Status) -> String {
     let Some(OutagePeriod { began, ended: Some(ended) }) = status.outage else { return String::new() };
-    format!(" The outage lasted {}, until {}.", Human(ended.since(began)), wall::time(ended.0))
+    format!(" The outage lasted {}, until {}.", Human(ended.since(began)), wall_clock::format_time(ended.0))
 }
 
 fn stops(open: &[&Rule], wanted: Impact) -> bool {
@@ -67,7 +67,7 @@ fn pods(status: &Status, open: &[&Rule]) -> Option<String> {
 fn control_plane(status: &Status, open: &[&Rule]) -> Option<&'static str> {
     let stops = |impact| stops(open, impact);
     // Without quorum etcd serves no reads either.
-    let no_quorum = open.iter().any(|rule| rule.part == Part::Store && rule.class == Class::Outage);
+    let no_quorum = open.iter().any(|rule| rule.part == Component::Store && rule.class == Class::Outage);
     let no_vip = stops(Impact::VipUnreachable) || stops(Impact::VipUnusable);
     let no_api = level::no_api(status) || stops(Impact::NoAccess) || stops(Impact::NoApiServer);
     let halted = stops(Impact::NoWrites) || stops(Impact::NoControllers) || stops(Impact::NoScheduling);
@@ -89,7 +89,7 @@ fn control_plane(status: &Status, open: &[&Rule]) -> Option<&'static str> {
         "deployments and kubectl may fail at times"
     } else if open.iter().any(|rule| rule.is(Tag::BypassVip)) {
         "clients cannot reach the VIP from defib's host, and perhaps from others"
-    } else if open.iter().any(|rule| rule.part == Part::Api && rule.ill == diagnosis::Ill::Slow) {
+    } else if open.iter().any(|rule| rule.part == Component::Api && rule.ill == diagnosis::Ill::Slow) {
         "deployments and kubectl may be slow"
     } else {
         return None;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::diagnosis::{self, Ill, Impact, Part, Rule, Tag, map};
+use defib_engine::diagnosis::{self, Component, Ill, Impact, Rule, Tag, map};
 use defib_engine::finding::{Class, FindingKey};
 use defib_engine::observation::Needs;
 use defib_engine::reason::UnknownReason;
@@ -50,7 +50,7 @@ pub(super) fn cause(status: &Status) -> Option<(String, Sure)> {
     let (rule, seen) = (diagnosis::rule(root.rule)?, seen(status, root));
     let doubt = doubt(status, root, rule);
     // That no API server works is a symptom, too. One that has ended may have said why.
-    let all_apis = rule.part == Part::Api && rule.class.hurts() && rule.ill != Ill::Dead && level::no_api(status);
+    let all_apis = rule.part == Component::Api && rule.class.hurts() && rule.ill != Ill::Dead && level::no_api(status);
     if is_symptom(rule.name) || all_apis {
         let how = doubt.unwrap_or_else(|| where_to_look(rule).to_owned());
         return Some((format!("not known yet why {seen}{TO_FIND_OUT}{how}"), Sure::Unsure));
@@ -96,20 +96,20 @@ fn is_verified(status: &Status, finding: &Finding) -> bool {
 /// What shows the cause of a risk that is only a symptom; none: its evidence is its reason.
 fn what_decides(rule: &Rule) -> Option<&'static str> {
     Some(match (rule.part, rule.ill) {
-        (Part::Leases, Ill::Aside) => "read the kubelet's log there",
-        (Part::Machine, Ill::Aside | Ill::Short) => "read the logs of the machine and of its host",
-        (Part::Talos, Ill::Aside) => "look at the machine's console",
-        (Part::Vip, Ill::Aside) => "check the network of the node that holds the VIP",
-        (Part::Store, Ill::Slow) => "read etcd's log",
-        (Part::Api, Ill::Slow) => "read the log of that API server",
-        (Part::Host, Ill::Away) | (Part::Vm, Ill::Silent) => "look at the host's console",
+        (Component::Leases, Ill::Aside) => "read the kubelet's log there",
+        (Component::Machine, Ill::Aside | Ill::Short) => "read the logs of the machine and of its host",
+        (Component::Talos, Ill::Aside) => "look at the machine's console",
+        (Component::Vip, Ill::Aside) => "check the network of the node that holds the VIP",
+        (Component::Store, Ill::Slow) => "read etcd's log",
+        (Component::Api, Ill::Slow) => "read the log of that API server",
+        (Component::Host, Ill::Away) | (Component::Vm, Ill::Silent) => "look at the host's console",
         _ => return None,
     })
 }
 
 /// Whether this finding only says what the state of the cluster says. As a root it explains nothing.
 pub(crate) fn is_symptom(finding: &str) -> bool {
-    let says_the_state = |rule: &Rule| rule.class == Class::Outage || rule.part == Part::Sight;
+    let says_the_state = |rule: &Rule| rule.class == Class::Outage || rule.part == Component::Sight;
     diagnosis::rule(finding).is_some_and(|rule| says_the_state(rule) && rule.ill != Ill::Wrong)
 }
 
@@ -125,7 +125,7 @@ fn where_to_look(rule: &Rule) -> &'static str {
         Some(Impact::NoWrites) => "read etcd's log: its members are slow, or do not reach each other",
         Some(Impact::NodesNotReady) => "read the kubelet's log on one of these nodes",
         Some(Impact::NoControllers | Impact::NoScheduling) => "read the log of its last container",
-        None if rule.part == Part::Sight => "check the link, the routes and the firewall of defib's host",
+        None if rule.part == Component::Sight => "check the link, the routes and the firewall of defib's host",
         Some(Impact::NoAccess | Impact::NoApiServer) | None => "read the log of an API server, and its failed checks",
     }
 }
@@ -134,7 +134,7 @@ fn where_to_look(rule: &Rule) -> &'static str {
 fn doubt(status: &Status, root: &FindingKey, rule: &Rule) -> Option<String> {
     let here = |one: &&Unknown| one.key.subject.node().zip(root.subject.node()).is_none_or(|(one, root)| one == root);
     let could_explain = |one: &'_ Unknown| {
-        let cause = diagnosis::rule(one.key.rule).filter(|cause| cause.part != Part::Sight)?;
+        let cause = diagnosis::rule(one.key.rule).filter(|cause| cause.part != Component::Sight)?;
         map::link(cause, rule)?;
         Some((!is_early(&one.why), std::cmp::Reverse(cause.part), how_to_check(one, cause)?))
     };
@@ -208,9 +208,9 @@ fn seen(status: &Status, root: &FindingKey) -> String {
 /// What a shortage of memory has done, to stand before its figures. A kill frees memory, so those look harmless.
 fn kills(status: &Status, root: &FindingKey) -> String {
     let is = |key: &FindingKey, part| diagnosis::rule(key.rule).is_some_and(|rule| rule.part == part);
-    let killed = status.findings.iter().map(|one| &one.key).filter(|key| is(key, Part::ApiMemory));
+    let killed = status.findings.iter().map(|one| &one.key).filter(|key| is(key, Component::ApiMemory));
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
-    match is(root, Part::Memory) && root.subject.node().is_some_and(|own| nodes.contains(&own.as_str())) {
+    match is(root, Component::Memory) && root.subject.node().is_some_and(|own| nodes.contains(&own.as_str())) {
         true => format!("the kernel has killed the API server of {}; ", nodes.join(", ")),
         false => String::new(),
     }

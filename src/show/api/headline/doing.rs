@@ -1,6 +1,6 @@
 //! What defib does about a cluster, or why it does nothing.
 
-use defib_base::wall;
+use defib_base::wall_clock;
 use defib_engine::action::ActionClass;
 use defib_engine::finding::Class;
 use defib_engine::hold::{AUTHORITY, WHEN};
@@ -42,7 +42,7 @@ pub(super) fn doing(about: About<'_>, status: &Status) -> String {
 /// would change the text every second.
 pub(in crate::api) fn phase(run: &RunStatus) -> String {
     match run.starts {
-        Some(at) => format!("starts at {} unless somebody pauses it", wall::time(at.0)),
+        Some(at) => format!("starts at {} unless somebody pauses it", wall_clock::format_time(at.0)),
         None => run.phase.to_owned(),
     }
 }

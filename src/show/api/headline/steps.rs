@@ -1,6 +1,6 @@
 //! What a person can do, with the commands to type.
 
-use defib_engine::diagnosis::{self, Part, Place};
+use defib_engine::diagnosis::{self, Component, Place};
 use defib_engine::finding::{Class, FindingKey};
 use defib_engine::status::{Finding, Status};
 
@@ -45,10 +45,11 @@ pub(super) fn next(
     let shared = status.shared.as_ref().filter(|_| treated.is_none()).map(|_| SHARED.to_owned());
     // If the root has ended, what it has left behind comes first. But a kill frees memory only until the next start.
     let part = root.and_then(|root| diagnosis::rule(root.rule)).map(|rule| rule.part);
-    let (first, ended) = match part == Some(Part::Memory) || status.findings.iter().any(|one| Some(&one.key) == root) {
-        true => (first, None),
-        false => (None, first),
-    };
+    let (first, ended) =
+        match part == Some(Component::Memory) || status.findings.iter().any(|one| Some(&one.key) == root) {
+            true => (first, None),
+            false => (None, first),
+        };
     // The root's own step may name the playbook.
     let has_it = first.as_ref().is_some_and(|step| step.contains("--playbook"));
     let recover = waits_for_recover(about.mode, status).filter(|_| !has_it);

@@ -1,6 +1,6 @@
 //! A report as Markdown that is also readable as plain text: short lines, no tables, no links.
 
-use defib_base::wall;
+use defib_base::wall_clock;
 
 use super::words::moment;
 use crate::api::{MODEL, Postmortem, Statement};
@@ -16,7 +16,7 @@ const MASK: &str = "\u{e000}";
 #[must_use]
 pub fn markdown(report: &Postmortem, defib: &str) -> Vec<String> {
     let Postmortem { cluster, incident, worst, began_ms, .. } = report;
-    let date = wall::date_time(*began_ms);
+    let date = wall_clock::format_date_time(*began_ms);
     let date = date.split('T').next().unwrap_or_default();
     let mut lines = vec![format!("# {incident} of {cluster} on {date}: {worst}"), String::new()];
     if report.model {

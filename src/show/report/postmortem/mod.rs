@@ -15,7 +15,7 @@ mod would_have_run;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::diagnosis::{self, Part};
+use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::FindingKey;
 use defib_engine::incident;
 use defib_engine::record::IncidentState;
@@ -521,7 +521,7 @@ fn quoted(sentence: &str) -> String {
 
 /// Requests fail while this finding is open. A scheduler that fails costs none.
 fn fails_requests(key: &FindingKey) -> bool {
-    diagnosis::rule(key.rule).is_some_and(|rule| rule.class.hurts() && rule.part <= Part::Api)
+    diagnosis::rule(key.rule).is_some_and(|rule| rule.class.hurts() && rule.part <= Component::Api)
 }
 
 /// Whether the state of the cluster is known for any of this time.

@@ -1,7 +1,7 @@
 //! The frame of every page: the clusters, the mode, the page's age.
 
-use defib_base::shown;
-use defib_base::wall;
+use defib_base::sanitize;
+use defib_base::wall_clock;
 use defib_engine::settings::Mode;
 use maud::{DOCTYPE, Markup, html};
 
@@ -70,7 +70,7 @@ pub(super) fn page(
             (banner(age.model))
             p #stale role="alert" class=(if stale { "stale" } else { "stale off" }) {
                 @if stale {
-                    "✗ Stale: the daemon's loop has not gone round since " (wall::date_time(age.as_of_ms))
+                    "✗ Stale: the daemon's loop has not gone round since " (wall_clock::format_date_time(age.as_of_ms))
                 }
             }
         }
@@ -154,7 +154,7 @@ fn document(face: &Face, body: &Markup) -> String {
 /// The last step for everything that is shown. maud has already escaped markup. Here invisible characters become
 /// visible, and apostrophes are escaped, because they could end an attribute.
 fn finished(markup: Markup) -> String {
-    shown::escaped(&markup.into_string()).replace('\'', "&#39;")
+    sanitize::escape_invisible(&markup.into_string()).replace('\'', "&#39;")
 }
 
 fn clusters(tabs: &[Tab], here: &str) -> Markup {

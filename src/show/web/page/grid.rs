@@ -1,7 +1,7 @@
 //! Where something is wrong: layers from the ground up, nodes as columns, and the VIP beneath them. Only the worst
 //! cell of each node is coloured, the row of the cause, and what is wrong with the whole cluster.
 
-use defib_base::wall;
+use defib_base::wall_clock;
 use defib_engine::finding::Layer;
 use maud::{Markup, html};
 
@@ -71,7 +71,7 @@ fn logs(scene: &Scene<'_>) -> Markup {
             @for node in &scene.watched.nodes {
                 @match scene.logs.iter().find(|(name, _)| *name == node) {
                     Some((_, (address, last_ms))) => td {
-                        a href=(address) title={ "last line in the minute after " (wall::time(last_ms - last_ms % 60_000)) } {
+                        a href=(address) title={ "last line in the minute after " (wall_clock::format_time(last_ms - last_ms % 60_000)) } {
                             "read" span.spoken { " the logs of " (node) }
                         }
                     },

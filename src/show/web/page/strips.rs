@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_base::wall;
+use defib_base::wall_clock;
 use defib_engine::finding::Layer;
 use defib_engine::time::Human;
 use defib_journal::RecordRow;
@@ -78,9 +78,9 @@ fn strips(scene: &Scene<'_>, rows: &[RecordRow]) -> Markup {
             }
             @if !actions.is_empty() { (marks(&actions, from_ms, now_ms)) }
             p.axis {
-                span { (wall::time(from_ms)) }
+                span { (wall_clock::format_time(from_ms)) }
                 span.span { " the last " (words::length(words::between(from_ms, now_ms))) " " }
-                span { (wall::time(now_ms)) }
+                span { (wall_clock::format_time(now_ms)) }
             }
         }
         (legend(&layers.iter().flat_map(|(_, all)| all).map(|one| one.level).collect()))
@@ -114,7 +114,8 @@ fn draw(layer: Layer, stretches: &[Stretch], from_ms: i64, now_ms: i64) -> Marku
 }
 
 fn marks(actions: &[(i64, String)], from_ms: i64, now_ms: i64) -> Markup {
-    let spoken: Vec<String> = actions.iter().map(|(at_ms, what)| format!("{} {what}", wall::time(*at_ms))).collect();
+    let spoken: Vec<String> =
+        actions.iter().map(|(at_ms, what)| format!("{} {what}", wall_clock::format_time(*at_ms))).collect();
     html! {
         div.strip {
             span.layer { "actions" }
@@ -131,7 +132,7 @@ fn marks(actions: &[(i64, String)], from_ms: i64, now_ms: i64) -> Markup {
 
 /// `outage 03:11:20Z to 03:14:02Z, 2m42s`.
 fn tooltip(stretch: &Stretch) -> String {
-    let (from, until) = (wall::time(stretch.from_ms), wall::time(stretch.until_ms));
+    let (from, until) = (wall_clock::format_time(stretch.from_ms), wall_clock::format_time(stretch.until_ms));
     let length = Human(words::between(stretch.from_ms, stretch.until_ms));
     format!("{} {from} to {until}, {length}", name(stretch.level))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_base::wall;
+use defib_base::wall_clock;
 use defib_engine::time::Human;
 use maud::{Markup, html};
 
@@ -19,13 +19,13 @@ pub(super) fn sign(level: Level) -> Markup {
 
 /// `03:11:52Z`, with the whole date for programs and as a tooltip.
 pub(super) fn time(unix_ms: i64) -> Markup {
-    let whole = wall::date_time(unix_ms);
-    html! { time datetime=(whole) title=(whole) { (wall::time(unix_ms)) } }
+    let whole = wall_clock::format_date_time(unix_ms);
+    html! { time datetime=(whole) title=(whole) { (wall_clock::format_time(unix_ms)) } }
 }
 
 /// `2026-11-26`, in UTC.
 pub(super) fn date(unix_ms: i64) -> String {
-    wall::date_time(unix_ms).split('T').next().unwrap_or_default().to_owned()
+    wall_clock::format_date_time(unix_ms).split('T').next().unwrap_or_default().to_owned()
 }
 
 /// How long ago something was. In `live` sections the text is empty, because a script fills it in and updates it.

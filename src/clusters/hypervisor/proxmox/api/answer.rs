@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{Failure, Stage, Why};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
@@ -54,7 +54,7 @@ struct Envelope<T> {
 pub(super) async fn ask(
     stream: TlsStream<TcpStream>,
     request: Request<Full<Bytes>>,
-    until: Instant,
+    until: AwakeInstant,
 ) -> Result<Answer, Trouble> {
     let answered = timeout_at(until, exchange(stream, request, read)).await;
     answered.unwrap_or(Err(Failure::Timeout(Stage::Response).into()))

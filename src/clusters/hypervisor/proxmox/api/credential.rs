@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use defib_base::secret::{self, SecretError, Use};
+use defib_base::secret::{self, SecretError, SecretKind};
 use defib_config::{Token, Trust, is_uuid};
 use hyper::header::HeaderValue;
 use ring::digest::{SHA256, digest};
@@ -50,7 +50,7 @@ impl Source for Credential {
 /// # Errors
 /// [`TokenError`]: the secret cannot be read.
 pub fn authorization(token: &Token) -> Result<HeaderValue, TokenError> {
-    let secret = secret::read(&token.secret_file, Use::Token).map_err(TokenError::File)?;
+    let secret = secret::read_secret(&token.secret_file, SecretKind::Token).map_err(TokenError::File)?;
     let said = HeaderValue::try_from(format!("PVEAPIToken={}={secret}", token.id));
     let mut said = said.ok().filter(|_| is_uuid(&secret)).ok_or(TokenError::NoSecret)?;
     said.set_sensitive(true);
@@ -83,7 +83,7 @@ fn pairs(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use defib_base::shown::causes;
+    use defib_base::sanitize::format_error_chain;
 
     use super::*;
     use crate::client::testing::written;
@@ -94,7 +94,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let said = |text: &str| {
             let token = Token { id: "defib@pve!watch".to_owned(), secret_file: written(folder.path(), "secret", text) };
-            authorization(&token).map_err(|error| causes(&error))
+            authorization(&token).map_err(|error| format_error_chain(&error))
         };
         assert_eq!(said(&format!("\u{feff}{VALUE}\r\n")).unwrap(), format!("PVEAPIToken=defib@pve!watch={VALUE}"));
         for text in

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use defib_base::awake::{Instant, timeout_at};
+use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_config as config;
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -49,7 +49,7 @@ struct Known {
     /// The host that answers there, by its name in Proxmox.
     host: Option<String>,
     /// When it last did not answer.
-    silent: Option<Instant>,
+    silent: Option<AwakeInstant>,
 }
 
 impl Endpoint {
@@ -88,13 +88,13 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`Trouble`]: no answer came by `until`.
-    pub(super) async fn get(&self, access: &Access, path: &str, until: Instant) -> Result<Answer, Trouble> {
-        let (began, request) = (Instant::now(), self.request(access, Method::GET, path, "")?);
+    pub(super) async fn get(&self, access: &Access, path: &str, until: AwakeInstant) -> Result<Answer, Trouble> {
+        let (began, request) = (AwakeInstant::now(), self.request(access, Method::GET, path, "")?);
         let connected = self.connect(access, until).await;
         // A problem on our own side, or a lack of time, says nothing about the endpoint.
         match &connected {
             Ok(_) => self.known().silent = None,
-            Err(Trouble::Failed(_)) if until > began => self.known().silent = Some(Instant::now()),
+            Err(Trouble::Failed(_)) if until > began => self.known().silent = Some(AwakeInstant::now()),
             Err(_) => {}
         }
         ask(connected?, request, until).await
@@ -131,15 +131,15 @@ impl Endpoint {
     ///
     /// # Errors
     /// [`Trouble`]: how the connection failed, or that the name is not found.
-    pub(super) async fn connect(&self, access: &Access, until: Instant) -> Result<TlsStream<TcpStream>, Trouble> {
+    pub(super) async fn connect(&self, access: &Access, until: AwakeInstant) -> Result<TlsStream<TcpStream>, Trouble> {
         let stream = dial_first(&self.addresses(until).await?, until).await?;
         let name = ServerName::try_from(self.at.host.clone()).map_err(Trouble::own_side)?;
         let shake = TlsConnector::from(Arc::clone(&access.tls)).connect(name, stream);
         turn::taken(until, shake, || ()).await
     }
 
-    async fn addresses(&self, until: Instant) -> Result<Vec<SocketAddr>, Trouble> {
-        let by = until.min(Instant::now() + NAME_WITHIN);
+    async fn addresses(&self, until: AwakeInstant) -> Result<Vec<SocketAddr>, Trouble> {
+        let by = until.min(AwakeInstant::now() + NAME_WITHIN);
         let found = timeout_at(by, addresses(&self.at.host, self.at.port)).await;
         let mut known = self.known();
         if let Ok(Ok(found)) = found {

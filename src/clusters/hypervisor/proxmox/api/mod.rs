@@ -20,7 +20,7 @@ pub(crate) mod tests;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use defib_base::awake::Instant;
+use defib_base::awake_time::AwakeInstant;
 use defib_config as config;
 use defib_engine::observation::{Failure, Why};
 use serde::de::DeserializeOwned;
@@ -98,7 +98,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub async fn version(&self, until: Instant) -> Result<Version, Trouble> {
+    pub async fn version(&self, until: AwakeInstant) -> Result<Version, Trouble> {
         self.get("version", None, until).await
     }
 
@@ -106,7 +106,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// [`Trouble`] with the token that watches. A problem with the token that acts is in the result.
-    pub async fn rights(&self, until: Instant) -> Result<Allowed, Trouble> {
+    pub async fn rights(&self, until: AwakeInstant) -> Result<Allowed, Trouble> {
         let path = "access/permissions";
         let watch = self.get(path, None, until).await?;
         let Some(act) = &self.act else { return Ok((watch, None)) };
@@ -118,7 +118,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub async fn resources(&self, until: Instant) -> Result<Resources, Trouble> {
+    pub async fn resources(&self, until: AwakeInstant) -> Result<Resources, Trouble> {
         self.get("cluster/resources", None, until).await
     }
 
@@ -126,7 +126,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub async fn cluster(&self, until: Instant) -> Result<Cluster, Trouble> {
+    pub async fn cluster(&self, until: AwakeInstant) -> Result<Cluster, Trouble> {
         let access = self.watch.access(until).await?;
         let (index, answer) = self.ask(&access, "cluster/status", None, until).await?;
         let cluster: Cluster = answer.data()?;
@@ -145,7 +145,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// [`Trouble`]. A status from 595 to 599 means that another host reports it as not answering.
-    pub async fn host(&self, host: &str, until: Instant) -> Result<HostStatus, Trouble> {
+    pub async fn host(&self, host: &str, until: AwakeInstant) -> Result<HostStatus, Trouble> {
         self.get(&format!("nodes/{}/status", escaped(host)), Some(host), until).await
     }
 
@@ -154,7 +154,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// As [`Proxmox::host`].
-    pub async fn vm(&self, vm: Vm<'_>, until: Instant) -> Result<Option<VmStatus>, Trouble> {
+    pub async fn vm(&self, vm: Vm<'_>, until: AwakeInstant) -> Result<Option<VmStatus>, Trouble> {
         there(self.get(&vm.path("status/current"), Some(vm.host), until).await)
     }
 
@@ -162,7 +162,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// As [`Proxmox::host`].
-    pub async fn vm_config(&self, vm: Vm<'_>, until: Instant) -> Result<Option<VmConfig>, Trouble> {
+    pub async fn vm_config(&self, vm: Vm<'_>, until: AwakeInstant) -> Result<Option<VmConfig>, Trouble> {
         there(self.get(&vm.path("config?current=1"), Some(vm.host), until).await)
     }
 
@@ -170,7 +170,12 @@ impl Proxmox {
     ///
     /// # Errors
     /// As [`Proxmox::host`].
-    pub async fn container_config(&self, host: &str, id: u64, until: Instant) -> Result<Option<VmConfig>, Trouble> {
+    pub async fn container_config(
+        &self,
+        host: &str,
+        id: u64,
+        until: AwakeInstant,
+    ) -> Result<Option<VmConfig>, Trouble> {
         let path = format!("nodes/{}/lxc/{id}/config?current=1", escaped(host));
         there(self.get(&path, Some(host), until).await)
     }
@@ -179,7 +184,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// As [`Proxmox::host`].
-    pub async fn tasks(&self, host: &str, guest: Option<u64>, until: Instant) -> Result<Vec<Task>, Trouble> {
+    pub async fn tasks(&self, host: &str, guest: Option<u64>, until: AwakeInstant) -> Result<Vec<Task>, Trouble> {
         self.get(&tasks(host, guest), Some(host), until).await.map(|wire::Tasks(tasks)| tasks)
     }
 
@@ -187,7 +192,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// As [`Proxmox::host`].
-    pub async fn replicated(&self, host: &str, until: Instant) -> Result<Vec<u64>, Trouble> {
+    pub async fn replicated(&self, host: &str, until: AwakeInstant) -> Result<Vec<u64>, Trouble> {
         let path = format!("nodes/{}/replication", escaped(host));
         self.get(&path, Some(host), until).await.map(|wire::Replicated(guests)| guests)
     }
@@ -197,7 +202,7 @@ impl Proxmox {
     ///
     /// # Errors
     /// As [`Proxmox::host`]; a host without ZFS refuses.
-    pub async fn scans(&self, host: &str, until: Instant) -> Result<Option<String>, Trouble> {
+    pub async fn scans(&self, host: &str, until: AwakeInstant) -> Result<Option<String>, Trouble> {
         let path = format!("nodes/{}/disks/zfs", escaped(host));
         let wire::Pools(pools) = self.get_once(&path, host, until).await?;
         for name in pools.into_iter().take(POOLS_MAX) {
@@ -211,14 +216,19 @@ impl Proxmox {
 
     /// Asks only one endpoint, once: if ZFS hangs, each such request blocks one of the host's three worker processes
     /// for ever.
-    async fn get_once<T: DeserializeOwned>(&self, path: &str, host: &str, until: Instant) -> Result<T, Trouble> {
+    async fn get_once<T: DeserializeOwned>(&self, path: &str, host: &str, until: AwakeInstant) -> Result<T, Trouble> {
         let access = self.watch.access(until).await?;
         let turns = self.in_turn(Some(host));
         let Some((_, endpoint)) = turns.first() else { return Err(Silence::default().into()) };
         endpoint.get(&access, path, until).await?.data()
     }
 
-    async fn get<T: DeserializeOwned>(&self, path: &str, host: Option<&str>, until: Instant) -> Result<T, Trouble> {
+    async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        host: Option<&str>,
+        until: AwakeInstant,
+    ) -> Result<T, Trouble> {
         let access = self.watch.access(until).await?;
         self.ask(&access, path, host, until).await?.1.data()
     }
@@ -230,7 +240,7 @@ impl Proxmox {
         access: &Access,
         path: &str,
         host: Option<&str>,
-        until: Instant,
+        until: AwakeInstant,
     ) -> Result<(usize, Answer), Trouble> {
         let (turns, mut silence) = (self.in_turn(host), Silence::default());
         for (turn, (index, endpoint)) in turns.iter().enumerate() {
@@ -265,8 +275,8 @@ impl Proxmox {
 
 /// The deadline of one endpoint, when `left` endpoints remain with it. The last one gets all of the time, any other
 /// gets five eighths of it. A QEMU that hangs takes 3.15 s of a probe's 8 s.
-fn share(until: Instant, left: usize) -> Instant {
-    let now = Instant::now();
+fn share(until: AwakeInstant, left: usize) -> AwakeInstant {
+    let now = AwakeInstant::now();
     if left > 1 { now + until.saturating_duration_since(now) * 5 / 8 } else { until }
 }
 

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use defib_base::awake;
+use defib_base::awake_time;
 use defib_engine::observation::{Failure, Stage};
 use hyper::Method;
 use tokio::time::Instant;
@@ -114,7 +114,7 @@ impl Proxmox {
         send_before: Instant,
         deadline: Duration,
     ) -> Result<Ended, OrderError> {
-        let now = awake::Instant::now();
+        let now = awake_time::AwakeInstant::now();
         let until = now + deadline;
         let send_by = until.min(now + send_before.saturating_duration_since(Instant::now()));
         let act = self.act.as_ref().ok_or_else(|| OrderError::NotSent(Trouble::own_side(NoActor)))?;
@@ -143,8 +143,8 @@ impl Proxmox {
         access: &Access,
         vm: Vm<'_>,
         order: Order<'_>,
-        (send_before, send_by): (Instant, awake::Instant),
-        until: awake::Instant,
+        (send_before, send_by): (Instant, awake_time::AwakeInstant),
+        until: awake_time::AwakeInstant,
     ) -> Result<Result<Answer, Trouble>, OrderError> {
         let (method, path, form) = order.request(vm);
         let (turns, mut silence) = (self.in_turn(Some(vm.host)), Silence::default());
@@ -177,7 +177,7 @@ impl Proxmox {
         access: &Access,
         vm: Vm<'_>,
         order: Order<'_>,
-        until: awake::Instant,
+        until: awake_time::AwakeInstant,
     ) -> Result<Vec<Upid>, Trouble> {
         let (_, answer) = self.ask(access, &tasks(vm.host, Some(vm.id)), Some(vm.host), until).await?;
         let Tasks(tasks) = answer.data()?;
@@ -192,22 +192,27 @@ impl Proxmox {
         vm: Vm<'_>,
         order: Order<'_>,
         before: &[Upid],
-        until: awake::Instant,
+        until: awake_time::AwakeInstant,
     ) -> Result<Ended, OrderError> {
-        while awake::Instant::now() < until {
+        while awake_time::AwakeInstant::now() < until {
             let tasks = self.own_tasks(access, vm, order, until).await.unwrap_or_default();
             if let Some(task) = tasks.iter().find(|task| !before.contains(task)) {
                 return self.followed(access, task, until).await;
             }
-            awake::sleep_until(until.min(awake::Instant::now() + LOOK_EVERY)).await;
+            awake_time::sleep_until(until.min(awake_time::AwakeInstant::now() + LOOK_EVERY)).await;
         }
         Err(OrderError::Unanswered("the answer was lost, and no task of it is found".to_owned()))
     }
 
     /// Waits for the end of a task. Failed requests in between do not matter.
-    async fn followed(&self, access: &Access, upid: &Upid, until: awake::Instant) -> Result<Ended, OrderError> {
+    async fn followed(
+        &self,
+        access: &Access,
+        upid: &Upid,
+        until: awake_time::AwakeInstant,
+    ) -> Result<Ended, OrderError> {
         let path = format!("nodes/{}/tasks/{}/status", escaped(&upid.host), escaped(&upid.to_string()));
-        while awake::Instant::now() < until {
+        while awake_time::AwakeInstant::now() < until {
             let answer = self.ask(access, &path, Some(&upid.host), until).await;
             if let Ok(task) = answer.and_then(|(_, answer)| answer.data::<Task>())
                 && let Some(done) = task.is_done()
@@ -217,7 +222,7 @@ impl Proxmox {
                 }
                 return Ok(if upid.kind == HA_START { Ended::Queued } else { Ended::Done });
             }
-            awake::sleep_until(until.min(awake::Instant::now() + LOOK_EVERY)).await;
+            awake_time::sleep_until(until.min(awake_time::AwakeInstant::now() + LOOK_EVERY)).await;
         }
         Err(OrderError::Unanswered(format!("the task {upid} has not ended")))
     }
@@ -228,15 +233,15 @@ impl Proxmox {
         access: &Access,
         vm: Vm<'_>,
         cpu_units: u64,
-        until: awake::Instant,
+        until: awake_time::AwakeInstant,
     ) -> Result<Ended, OrderError> {
-        while awake::Instant::now() < until {
+        while awake_time::AwakeInstant::now() < until {
             let answer = self.ask(access, &vm.path("config?current=1"), Some(vm.host), until).await;
             let config = answer.and_then(|(_, answer)| answer.data::<VmConfig>());
             if config.is_ok_and(|config| config.cpu_units == Some(cpu_units)) {
                 return Ok(Ended::Done);
             }
-            awake::sleep_until(until.min(awake::Instant::now() + LOOK_EVERY)).await;
+            awake_time::sleep_until(until.min(awake_time::AwakeInstant::now() + LOOK_EVERY)).await;
         }
         Err(OrderError::Unanswered("the answer was lost, and the share is still another one".to_owned()))
     }

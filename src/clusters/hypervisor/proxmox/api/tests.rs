@@ -286,8 +286,8 @@ async fn a_machine_that_moved_is_not_there_and_a_reason_may_have_any_letter() {
 /// Proxmox delays its answer to a wrong token by this time.
 const PUNISHED_FOR: Duration = Duration::from_secs(3);
 
-fn soon() -> Instant {
-    Instant::now() + LONG
+fn soon() -> AwakeInstant {
+    AwakeInstant::now() + LONG
 }
 
 /// A Proxmox on the loopback. A function answers each request; for None the connection is closed.
@@ -419,13 +419,13 @@ async fn a_hostile_server_costs_a_deadline_and_bounded_bytes() {
     }
 
     let hangs = Pve::new(|_| Some(String::new())).await;
-    let trouble = hangs.client().version(Instant::now() + SHORT).await.unwrap_err();
+    let trouble = hangs.client().version(AwakeInstant::now() + SHORT).await.unwrap_err();
     assert_eq!(trouble, Trouble::Failed(Failure::Timeout(Stage::Response)));
     // It takes connections, and does not answer.
     let silent = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
     let pve = Pve::new(|_| None).await;
     let config = config::Proxmox { endpoints: vec![at(silent.local_addr().unwrap())], ..pve.config() };
-    let trouble = Proxmox::new(&config).version(Instant::now() + SHORT).await.unwrap_err();
+    let trouble = Proxmox::new(&config).version(AwakeInstant::now() + SHORT).await.unwrap_err();
     assert_eq!(trouble, Trouble::Failed(Failure::Timeout(Stage::Handshake)));
 }
 

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use defib_base::shown::without_backticks;
+use defib_base::sanitize::replace_backticks;
 use serde::de::{Deserialize, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 /// The limit of a list: 10,000 guests, with their hosts, storages and networks.
@@ -121,7 +121,7 @@ impl<'de> Deserialize<'de> for Text {
             Scalar::Nothing => None,
             Scalar::Whole(number) => Some(number.to_string()),
             Scalar::Number(number) => Some(number.to_string()),
-            Scalar::Text(text) => Some(without_backticks(&text)),
+            Scalar::Text(text) => Some(replace_backticks(&text)),
         }))
     }
 }

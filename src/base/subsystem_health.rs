@@ -1,0 +1,134 @@
+//! Tracks the health of auxiliary subsystems: the API fallback and its kubeconfig, the receivers, and `metrics-listen`.
+//!
+//! These are only needed during an outage, so a failure would otherwise go unnoticed. Each subsystem reports its own
+//! state here, from its own thread. Like the metrics, the registry is process-wide. The probe `safety-nets` passes it
+//! to the engine. Does not cover snapshots and credentials, which have their own probes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use defib_engine::observation::SafetyNets;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubsystemKind {
+    /// The listener of a cluster's API fallback.
+    ApiFallback,
+    /// The kubeconfig that defib writes for a cluster.
+    Kubeconfig,
+    /// A receiver of notifications or heartbeats.
+    Receiver,
+    /// The listener for a Prometheus on another host.
+    MetricsListen,
+    /// The receiver of the machines' logs.
+    Logs,
+}
+
+impl SubsystemKind {
+    /// Returns the subsystem's key in the configuration.
+    fn config_key(self) -> &'static str {
+        match self {
+            SubsystemKind::ApiFallback => "lifeline.listen",
+            SubsystemKind::Kubeconfig => "lifeline.kubeconfig",
+            SubsystemKind::Receiver => "notify",
+            SubsystemKind::MetricsListen => "metrics-listen",
+            SubsystemKind::Logs => "logs.listen",
+        }
+    }
+}
+
+/// A subsystem that does not work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct SubsystemFailure {
+    kind: SubsystemKind,
+    /// The name of the cluster or receiver, or the address of `metrics-listen`.
+    name: String,
+    /// The cause. Contains no secret.
+    reason: String,
+}
+
+impl SubsystemFailure {
+    /// Returns whether the failure affects this cluster. Receivers and `metrics-listen` serve all clusters.
+    fn affects(&self, cluster: &str) -> bool {
+        !matches!(self.kind, SubsystemKind::ApiFallback | SubsystemKind::Kubeconfig) || self.name == cluster
+    }
+}
+
+impl fmt::Display for SubsystemFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "`{}` of {} does not work: {}", self.kind.config_key(), self.name, self.reason)
+    }
+}
+
+/// Keyed by the ID of each [`SubsystemHealthReporter`]. After a reload, an old and a new subsystem may briefly have the
+/// same name.
+static FAILURES: Mutex<BTreeMap<u64, SubsystemFailure>> = Mutex::new(BTreeMap::new());
+
+fn lock_failures() -> MutexGuard<'static, BTreeMap<u64, SubsystemFailure>> {
+    FAILURES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the failed subsystems of this process that affect `cluster`.
+#[must_use]
+pub fn failures_for(cluster: &str) -> SafetyNets {
+    SafetyNets {
+        broken: lock_failures().values().filter(|failure| failure.affects(cluster)).map(ToString::to_string).collect(),
+    }
+}
+
+/// Reports the health of one subsystem. Dropping it clears any failure.
+#[derive(Debug)]
+pub struct SubsystemHealthReporter {
+    id: u64,
+    kind: SubsystemKind,
+    name: String,
+}
+
+impl SubsystemHealthReporter {
+    /// The subsystem counts as healthy until it reports a failure.
+    #[must_use]
+    pub fn new(kind: SubsystemKind, name: &str) -> SubsystemHealthReporter {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        SubsystemHealthReporter { id: NEXT_ID.fetch_add(1, Ordering::Relaxed), kind, name: name.to_owned() }
+    }
+
+    /// Reports a failure, or health for `None`. Returns whether the state changed.
+    pub fn report(&self, reason: Option<String>) -> bool {
+        let current = reason.map(|reason| SubsystemFailure { kind: self.kind, name: self.name.clone(), reason });
+        let mut failures = lock_failures();
+        let before = failures.remove(&self.id);
+        let changed = before != current;
+        failures.extend(current.map(|failure| (self.id, failure)));
+        changed
+    }
+}
+
+impl Drop for SubsystemHealthReporter {
+    fn drop(&mut self) {
+        self.report(None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_persists_until_recovery_or_drop() {
+        let test_failures =
+            |cluster: &str| failures_for(cluster).broken.into_iter().filter(|message| message.contains("this-test"));
+        let test_failures = |cluster| test_failures(cluster).collect::<Vec<_>>();
+        let (old, new) = (
+            SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test"),
+            SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test"),
+        );
+        assert!(old.report(Some("old".to_owned())) && new.report(Some("new".to_owned())));
+        assert!(!new.report(Some("new".to_owned())), "it is known");
+        drop(old);
+        assert_eq!(test_failures("this-test"), ["`lifeline.listen` of this-test does not work: new"]);
+        assert_eq!(test_failures("another"), [""; 0]);
+        new.report(None);
+        assert_eq!(test_failures("this-test"), [""; 0]);
+    }
+}

@@ -1,0 +1,254 @@
+//! Reads values from a YAML tree: valid values are returned, and every error is collected.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::path::Path;
+use std::str::FromStr;
+
+use super::error::{YamlError, YamlErrors};
+use super::suggest::{closest_match, unknown_value_message};
+use super::tree::{SourcePosition, YamlEntry, YamlNode, YamlValue};
+
+/// The maximum number of errors that are kept. The rest are only counted.
+const MAX_ERRORS: usize = 50;
+/// The maximum number of characters of a value that are quoted.
+const MAX_QUOTED_CHARS: usize = 60;
+
+/// A file that is being read, and its errors so far.
+#[derive(Debug)]
+pub struct YamlReader<'a> {
+    file: &'a Path,
+    source: &'a str,
+    errors: RefCell<Vec<YamlError>>,
+    omitted: Cell<usize>,
+    /// Misspelled keys, with the position of their map. They are not also reported as missing.
+    misspelled: RefCell<BTreeSet<(SourcePosition, &'static str)>>,
+    /// Every kind of map that was read, with its allowed keys and the keys that the file had.
+    #[cfg(feature = "seen-keys")]
+    pub seen_keys: RefCell<SeenKeys>,
+}
+
+#[cfg(feature = "seen-keys")]
+type SeenKeys = std::collections::BTreeMap<&'static str, [std::collections::BTreeSet<String>; 2]>;
+
+/// A map whose keys are all known.
+#[derive(Clone, Copy, Debug)]
+pub struct YamlMap<'n> {
+    position: SourcePosition,
+    label: &'static str,
+    entries: &'n [YamlEntry],
+}
+
+impl<'n> YamlMap<'n> {
+    /// Returns the value of `key`; `None` if the key is missing or null.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&'n YamlNode> {
+        let node = &self.entries.iter().find(|entry| entry.key == key)?.value;
+        (!matches!(node.value, YamlValue::Null)).then_some(node)
+    }
+}
+
+impl<'a> YamlReader<'a> {
+    /// Starts to read a file with this text.
+    #[must_use]
+    pub fn new(file: &'a Path, source: &'a str) -> YamlReader<'a> {
+        YamlReader {
+            file,
+            source,
+            errors: RefCell::default(),
+            omitted: Cell::default(),
+            misspelled: RefCell::default(),
+            #[cfg(feature = "seen-keys")]
+            seen_keys: RefCell::default(),
+        }
+    }
+
+    /// The file's text.
+    #[must_use]
+    pub fn source(&self) -> &'a str {
+        self.source
+    }
+
+    /// Adds an error at a position.
+    pub fn error(&self, position: SourcePosition, message: String) {
+        // Build the snippet only for errors that are kept, because it must search the text.
+        if self.errors.borrow().len() < MAX_ERRORS {
+            self.errors.borrow_mut().push(YamlError::at(self.file, self.source, position, message));
+        } else {
+            self.omitted.set(self.omitted.get() + 1);
+        }
+    }
+
+    /// Adds a file-level error.
+    pub fn file_error(&self, message: String) {
+        self.errors.borrow_mut().push(YamlError::for_file(self.file, message));
+    }
+
+    /// Returns `value`, or all errors in file order.
+    ///
+    /// # Errors
+    /// Every error that was kept. A parser that returns no value has reported at least one.
+    pub fn finish<T>(self, value: Option<T>) -> Result<T, YamlErrors> {
+        let mut errors = self.errors.into_inner();
+        match value {
+            Some(value) if errors.is_empty() => Ok(value),
+            _ => {
+                errors.sort_by_key(|error| (error.line, error.column));
+                if self.omitted.get() > 0 {
+                    let text = format!("{} further problems are not shown", self.omitted.get());
+                    errors.push(YamlError::for_file(self.file, text));
+                }
+                if errors.is_empty() {
+                    errors.push(YamlError::for_file(self.file, "cannot be understood".to_owned()));
+                }
+                Err(YamlErrors(errors))
+            }
+        }
+    }
+
+    /// Reads a map with only these keys. `label` names the map in messages: `a node`.
+    pub fn map<'n>(&self, node: &'n YamlNode, label: &'static str, keys: &[&'static str]) -> Option<YamlMap<'n>> {
+        let YamlValue::Map(entries) = &node.value else {
+            self.error(node.position, format!("{label} is a map of {}", keys.join(", ")));
+            return None;
+        };
+        for entry in entries.iter().filter(|entry| !keys.contains(&entry.key.as_str())) {
+            let suggested = closest_match(&entry.key, keys.iter().copied());
+            let hint = suggested.map_or_else(String::new, |key| format!("; did you mean {key:?}"));
+            self.misspelled.borrow_mut().extend(suggested.map(|key| (node.position, key)));
+            self.error(entry.position, format!("{label} has no key {}{hint}", quote_value(&entry.key)));
+        }
+        #[cfg(feature = "seen-keys")]
+        {
+            let mut seen_keys = self.seen_keys.borrow_mut();
+            let [known, written] = seen_keys.entry(label).or_default();
+            known.extend(keys.iter().map(|key| (*key).to_owned()));
+            written.extend(entries.iter().map(|entry| entry.key.clone()));
+        }
+        Some(YamlMap { position: node.position, label, entries })
+    }
+
+    /// Reads a map with any keys. Unknown keys are not reported.
+    pub fn entries<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlEntry]> {
+        let YamlValue::Map(entries) = &node.value else {
+            self.error(node.position, format!("{label} is a map"));
+            return None;
+        };
+        Some(entries)
+    }
+
+    /// Returns the value of a required key, or reports it as missing.
+    pub fn required<'n>(&self, map: &YamlMap<'n>, key: &str) -> Option<&'n YamlNode> {
+        let node = map.get(key);
+        if node.is_none() && !self.misspelled.borrow().contains(&(map.position, key)) {
+            let position =
+                map.entries.iter().find(|entry| entry.key == key).map_or(map.position, |entry| entry.position);
+            self.error(position, format!("{} lacks the key {key:?}", map.label));
+        }
+        node
+    }
+
+    /// Reads a list.
+    pub fn list<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n [YamlNode]> {
+        let YamlValue::List(items) = &node.value else {
+            self.error(node.position, format!("{label} is a list"));
+            return None;
+        };
+        Some(items)
+    }
+
+    /// Reads a list with at most `max` items. A longer one is an error, and is not read.
+    pub fn list_up_to<'n>(&self, node: &'n YamlNode, label: &str, max: usize) -> Option<&'n [YamlNode]> {
+        self.list(node, label).filter(|items| self.check_max_len(node, label, items.len(), max))
+    }
+
+    /// Returns whether `entries` is at most `max`, and reports an error otherwise.
+    pub fn check_max_len(&self, node: &YamlNode, label: &str, entries: usize, max: usize) -> bool {
+        if entries > max {
+            self.error(node.position, format!("{label} has {entries} entries, and {max} are the most"));
+        }
+        entries <= max
+    }
+
+    /// Reads an integer from 1 to `max`.
+    pub fn count(&self, node: &YamlNode, label: &str, max: usize) -> Option<usize> {
+        let expected = format!("a number from 1 to {max}");
+        let number = self.parse(node, label, &expected)?;
+        if !(1..=max).contains(&number) {
+            self.error(node.position, format!("{label} {number} is not {expected}"));
+            return None;
+        }
+        Some(number)
+    }
+
+    /// Reads non-empty text.
+    pub fn text<'n>(&self, node: &'n YamlNode, label: &str) -> Option<&'n str> {
+        match &node.value {
+            YamlValue::Scalar(text) if !text.trim().is_empty() => Some(text),
+            _ => {
+                self.error(node.position, format!("{label} is text"));
+                None
+            }
+        }
+    }
+
+    /// Parses text with `FromStr`. `expected` describes the expected format in messages: `an address`.
+    pub fn parse<T: FromStr>(&self, node: &YamlNode, label: &str, expected: &str) -> Option<T> {
+        let text = self.text(node, label)?;
+        let parsed = text.parse().ok();
+        if parsed.is_none() {
+            self.error(node.position, format!("{label} {} is not {expected}", quote_value(text)));
+        }
+        parsed
+    }
+
+    /// Looks up a keyword with `find`. The error for an unknown keyword suggests one of `keywords`.
+    pub fn keyword<'w, T>(
+        &self,
+        position: SourcePosition,
+        text: &str,
+        label: &str,
+        find: impl FnOnce(&str) -> Option<T>,
+        keywords: impl Iterator<Item = &'w str> + Clone,
+    ) -> Option<T> {
+        let found = find(text);
+        if found.is_none() {
+            let reason = unknown_value_message(text, &keywords.collect::<Vec<_>>());
+            self.error(position, format!("{label} {} {reason}", quote_value(text)));
+        }
+        found
+    }
+
+    /// Reads a name: 1 to 63 of `a-z`, `0-9`, `.` and `-`.
+    pub fn name(&self, node: &YamlNode, label: &str) -> Option<String> {
+        let text = self.text(node, label)?;
+        let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '-');
+        if text.len() > 63 || !text.chars().all(is_allowed) {
+            self.error(node.position, format!("{label} {} is not 1 to 63 of a-z, 0-9, '.' and '-'", quote_value(text)));
+            return None;
+        }
+        Some(text.to_owned())
+    }
+
+    /// Reports duplicate items, at the position of the later one.
+    pub fn check_unique<T: Ord + Display>(&self, label: &str, items: impl IntoIterator<Item = (T, SourcePosition)>) {
+        let mut seen = std::collections::BTreeMap::new();
+        for (item, position) in items {
+            match seen.get(&item) {
+                Some(line) => self.error(position, format!("{label} {item} stands on line {line} already")),
+                None => {
+                    seen.insert(item, position.line);
+                }
+            }
+        }
+    }
+}
+
+/// Quotes and truncates text from the file for a message.
+pub fn quote_value(text: &str) -> String {
+    match text.char_indices().nth(MAX_QUOTED_CHARS) {
+        Some((offset, _)) => format!("{:?}…", &text[..offset]),
+        None => format!("{text:?}"),
+    }
+}
