@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use defib_engine::check::Guards;
-use defib_engine::fleet::Settings;
-use defib_engine::observation::Needs;
+use defib_engine::check::GuardSet;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::ProbeRequirement;
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::Proof;
+use defib_engine::proof::PlaybookProof;
 use defib_engine::settings::ClusterSettings;
 
 use crate::api::Watched;
@@ -56,7 +56,7 @@ fn link(walk: &YamlReader<'_>, armed: &Armed, playbooks: &[Playbook]) {
     let find = |name: &str| playbooks.iter().find(|playbook| playbook.name == name);
     let names = playbooks.iter().map(|playbook| playbook.name.as_str());
     let Some(playbook) = walk.keyword(*place, name, "playbook", find, names) else { return };
-    if playbook.only_by_hand() {
+    if playbook.is_manual_only() {
         let text = format!("{name} erases what a machine keeps: it cannot be armed, only asked for (defib recover)");
         walk.error(*place, text);
     }
@@ -67,24 +67,24 @@ fn link(walk: &YamlReader<'_>, armed: &Armed, playbooks: &[Playbook]) {
 
 /// The engine's settings from a configuration and its playbooks.
 #[must_use]
-pub fn settings(config: &Config, playbooks: Vec<Playbook>) -> Settings {
+pub fn settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettings {
     let cluster = |cluster: &Cluster| ClusterSettings {
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
-        sources: cluster.sources().map(|spec| spec.kind).collect(),
-        armed: armed(cluster, &playbooks).map(|playbook| playbook.name.clone()).collect(),
-        not_armed: in_vain(cluster, &playbooks).collect(),
-        maintenance: cluster.maintenance.clone(),
+        enabled_probes: cluster.sources().map(|spec| spec.kind).collect(),
+        allowed_playbooks: armed(cluster, &playbooks).map(|playbook| playbook.name.clone()).collect(),
+        disallowed_reasons: in_vain(cluster, &playbooks).collect(),
+        maintenance_windows: cluster.maintenance.clone(),
         thresholds: cluster.thresholds.clone(),
         vip_provider: cluster.vip.as_ref().and_then(|vip| vip.provider),
     };
-    Settings {
+    FleetSettings {
         mode: config.mode,
         clusters: config.clusters.iter().map(|one| (one.name.clone(), cluster(one))).collect(),
-        canaries: config.canaries.iter().map(ToString::to_string).collect(),
+        network_checks: config.canaries.iter().map(ToString::to_string).collect(),
         playbooks,
-        disruptive: config.disruptive,
-        seen_once: false,
-        guards: Guards::default(),
+        disruption_limits: config.disruptive,
+        one_shot: false,
+        guards: GuardSet::default(),
     }
 }
 
@@ -106,9 +106,9 @@ fn listed<'a>(
 ) -> impl Iterator<Item = (&'a Playbook, Option<Refusal<'a>>)> {
     let is_listed = |one: &&Playbook| cluster.arm.contains(&one.name) || cluster.arm_unproven.contains(&one.name);
     let refusal = |one: &'a Playbook| match playbook::preferred(playbooks, one) {
-        _ if one.orders_beneath() && !may_order(cluster) => Some(Refusal::NoToken),
+        _ if one.uses_hypervisor() && !may_order(cluster) => Some(Refusal::NoToken),
         Some(own) => Some(Refusal::StepsBack(own)),
-        None => (one.proof == Proof::Unproven && cluster.arm.contains(&one.name)).then_some(Refusal::Unproven),
+        None => (one.proof == PlaybookProof::Unproven && cluster.arm.contains(&one.name)).then_some(Refusal::Unproven),
     };
     playbooks.iter().filter(is_listed).map(move |one| (one, refusal(one)))
 }
@@ -166,7 +166,7 @@ pub fn stepping_back(playbooks: &[Playbook]) -> impl Iterator<Item = String> {
         Some(format!(
             "{own} and {name} both answer {}, so the shipped {name} steps back: defib never starts it by itself. To \
              use both, make one the other's `on-failure`",
-            shipped.when.finding.name
+            shipped.trigger.finding.name
         ))
     })
 }
@@ -204,7 +204,7 @@ pub(crate) fn watched(cluster: &Cluster, beside: bool) -> Watched {
             .map(|node| SocketAddr::new(node.address, cluster.ports.apiserver).to_string())
             .collect(),
         vip: cluster.vip.as_ref().map(ToString::to_string),
-        talos: cluster.gives(Needs::Talos),
+        talos: cluster.gives(ProbeRequirement::Talos),
         armed: Vec::new(),
         beside,
         owner: cluster.owner.clone(),

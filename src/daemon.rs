@@ -38,11 +38,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_engine::event::{Event, Step};
-use defib_engine::observation::{ClusterId, ProbeKind, Target};
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::route::Route;
-use defib_engine::time::{Now, Tick};
+use defib_engine::route::ApiRoute;
+use defib_engine::time::{ClockReading, MonotonicTime};
 use thiserror::Error;
 use tokio::sync::mpsc;
 
@@ -209,7 +209,12 @@ async fn round(
         clusters: config.clusters.iter().map(cluster_words).collect(),
         journal: Some(config.journal.display().to_string()),
         listen: Some(config.listen.to_string()),
-        unproven: settings.playbooks.iter().filter(|one| !one.proof.suffices()).map(|one| one.name.clone()).collect(),
+        unproven: settings
+            .playbooks
+            .iter()
+            .filter(|one| !one.proof.is_sufficient())
+            .map(|one| one.name.clone())
+            .collect(),
         lived_until_ms,
         interrupted,
         unended,
@@ -256,7 +261,7 @@ async fn round(
     }
     let terminal = Terminal::ours();
 
-    let mut pending: VecDeque<Event> = VecDeque::new();
+    let mut pending: VecDeque<EngineEvent> = VecDeque::new();
     let mut asked = clock.tick();
     tokio::pin!(returned);
     let (why, left) = loop {
@@ -306,7 +311,11 @@ async fn round(
 }
 
 /// Runs one turn, and shows readers that the loop works.
-fn turn<O: Outside>(driver: &mut Driver<Live<O>>, events: impl IntoIterator<Item = Event>, now: Now) -> Option<Tick> {
+fn turn<O: Outside>(
+    driver: &mut Driver<Live<O>>,
+    events: impl IntoIterator<Item = EngineEvent>,
+    now: ClockReading,
+) -> Option<MonotonicTime> {
     let wake = driver.turn(events, now);
     let Live { hub, systemd, .. } = &mut driver.ports;
     hub.turned();
@@ -321,9 +330,9 @@ fn turn<O: Outside>(driver: &mut Driver<Live<O>>, events: impl IntoIterator<Item
 /// What the ports reach outside this program: the real world, or a modelled one.
 trait Outside {
     /// Probes a target at once.
-    fn ask(&mut self, target: Target, kind: ProbeKind);
+    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind);
     /// Starts a step. `host_name`: the one that its node's machine showed at first.
-    fn start(&mut self, step: Step, host_name: Option<&str>);
+    fn start(&mut self, step: StepPermit, host_name: Option<&str>);
     /// Sends clients of the cluster's API servers this way.
-    fn lead(&mut self, cluster: &ClusterId, route: Route);
+    fn lead(&mut self, cluster: &ClusterId, route: ApiRoute);
 }

@@ -6,12 +6,12 @@
 use std::alloc::System;
 use std::time::Duration;
 
-use defib_engine::event::Event;
-use defib_engine::fleet::{Fleet, Settings};
-use defib_engine::observation::{Observation, Path, ProbeKind};
-use defib_engine::saved::Saved;
+use defib_engine::event::EngineEvent;
+use defib_engine::fleet::{FleetEngine, FleetSettings};
+use defib_engine::observation::{Observation, ProbeKind, ProbePath};
+use defib_engine::saved::SavedState;
 use defib_engine::settings::ClusterSettings;
-use defib_engine::time::{Now, Tick, UnixMs};
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_model::Model;
 use defib_model::vip::Way;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
@@ -23,12 +23,12 @@ const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 /// Of these every answer is kept, for rates and quantiles.
 const KEPT: [ProbeKind; 2] = [ProbeKind::EtcdMetrics, ProbeKind::TalosMachine];
 
-fn now(at: Tick) -> Now {
-    Now { mono: at, wall: UnixMs(1_771_286_400_000).after(at.since(Tick(0))) }
+fn now(at: MonotonicTime) -> ClockReading {
+    ClockReading { mono: at, wall: UnixMs(1_771_286_400_000).after(at.since(MonotonicTime(0))) }
 }
 
 /// Everything that a cluster is asked, with what the model answers.
-fn round(model: &mut Model, at: Tick) -> Vec<Observation> {
+fn round(model: &mut Model, at: MonotonicTime) -> Vec<Observation> {
     let (cluster, nodes) = ("prod".to_owned(), NODES.map(str::to_owned));
     let own = |kind: ProbeKind| kind.targets(&cluster, &nodes).into_iter().map(move |target| (target, kind));
     let asked = ProbeKind::common().flat_map(own);
@@ -36,7 +36,7 @@ fn round(model: &mut Model, at: Tick) -> Vec<Observation> {
     asked
         .map(|(target, kind)| {
             let seen = model.answer(&target, kind).1;
-            Observation { target, path: Path::Direct, kind, sent: at, at, seen }
+            Observation { target, path: ProbePath::Direct, kind, sent_at: at, finished_at: at, outcome: seen }
         })
         .collect()
 }
@@ -45,26 +45,27 @@ fn round(model: &mut Model, at: Tick) -> Vec<Observation> {
 fn what_was_seen_before_takes_nothing_from_the_allocator() {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
-        sources: ProbeKind::common().collect(),
+        enabled_probes: ProbeKind::common().collect(),
         ..ClusterSettings::default()
     };
     let playbooks = defib::playbook::load(defib::playbook::SHIPPED, None).unwrap();
-    let settings = Settings { clusters: [("prod".to_owned(), cluster)].into(), playbooks, ..Settings::default() };
+    let settings =
+        FleetSettings { clusters: [("prod".to_owned(), cluster)].into(), playbooks, ..FleetSettings::default() };
     let mut model = Model::well(3, Way::Talos, 1);
-    let mut fleet = Fleet::restore(&settings, &Saved::default(), now(Tick(0)));
+    let mut fleet = FleetEngine::restore(&settings, &SavedState::default(), now(MonotonicTime(0)));
     let mut last = Vec::new();
     for second in 1..=60 {
-        let at = Tick(second * 1_000);
+        let at = MonotonicTime(second * 1_000);
         last = round(&mut model, at);
         for observation in last.clone() {
-            fleet.handle(Event::Observed(observation), now(at));
+            fleet.handle(EngineEvent::Observed(observation), now(at));
         }
         while fleet.poll(now(at)).is_some() {}
     }
-    let again = Tick(60_000) + Duration::from_millis(100);
+    let again = MonotonicTime(60_000) + Duration::from_millis(100);
     for observation in last.into_iter().filter(|one| !KEPT.contains(&one.kind)) {
         let (kind, target) = (observation.kind.name(), observation.target.to_string());
-        let event = Event::Observed(Observation { sent: again, at: again, ..observation });
+        let event = EngineEvent::Observed(Observation { sent_at: again, finished_at: again, ..observation });
         let counted = Region::new(COUNTED);
         fleet.handle(event, now(again));
         let news = fleet.poll(now(again)).is_some();

@@ -23,18 +23,19 @@ use std::time::Duration;
 use defib::driver::{Driver, Ports};
 use defib::journal::{Journal, Outcome as Row, Reader, records, restore};
 use defib_engine::action::ActionClass;
-use defib_engine::command::{Ask, Command as Asked, Reply};
-use defib_engine::event::{Event, Step};
-use defib_engine::fleet::Settings;
+use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand as Asked};
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
 use defib_engine::observation::{
-    Apiserver, BackOff, Cause, ClusterId, Container, Ending, EtcdStatus, Facts, Failure, Identity, KubeletLog,
-    Observation, Path as Way, ProbeKind, Seen, Service, TalosServices, Target,
+    ApiserverStatus, ClusterId, ContainerExit, CrashLoopBackOff, EtcdStatus, ExitCause, KubeletLog, MachineIdentity,
+    Observation, PodContainer, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath as Way, ProbeTarget,
+    TalosService, TalosServices,
 };
-use defib_engine::record::{Batch, Outcome};
-use defib_engine::route::Route;
-use defib_engine::settings::{ClusterSettings, Mode};
-use defib_engine::status::Status;
-use defib_engine::time::{Now, Tick, UnixMs};
+use defib_engine::record::{JournalBatch, StepOutcome};
+use defib_engine::route::ApiRoute;
+use defib_engine::settings::{ClusterSettings, OperatingMode};
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 
 const CLUSTER: &str = "prod";
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
@@ -98,12 +99,12 @@ struct Child {
     folder: PathBuf,
     batches: u64,
     calls: std::fs::File,
-    stored: (Sender<Event>, Receiver<Event>),
-    ended: Vec<Event>,
+    stored: (Sender<EngineEvent>, Receiver<EngineEvent>),
+    ended: Vec<EngineEvent>,
 }
 
 impl Ports for Child {
-    fn write(&mut self, batch: Batch) {
+    fn write(&mut self, batch: JournalBatch) {
         self.batches += 1;
         if self.crash == CrashAt::Before(self.batches) {
             die();
@@ -116,16 +117,16 @@ impl Ports for Child {
                 die();
             }
             let result = result.map_err(|error| error.to_string());
-            sender.send(Event::Stored { cluster, batch: id, result }).unwrap();
+            sender.send(EngineEvent::BatchStored { cluster, batch: id, result }).unwrap();
         });
         // The journal's thread answers; the child waits for it, so that virtual time stands still for the disk.
         let answer = self.stored.1.recv().unwrap();
         self.ended.push(answer);
     }
 
-    fn ask(&mut self, _: Target, _: ProbeKind) {}
+    fn ask(&mut self, _: ProbeTarget, _: ProbeKind) {}
 
-    fn start(&mut self, step: Step) {
+    fn start(&mut self, step: StepPermit) {
         if step.action().class() > ActionClass::Harmless {
             writeln!(self.calls, "{} {}", step.id(), step.action()).unwrap();
             self.calls.sync_all().unwrap();
@@ -133,34 +134,34 @@ impl Ports for Child {
                 die();
             }
         }
-        let outcome = Outcome::Done("restarted".to_owned());
-        self.ended.push(Event::Ended { cluster: step.cluster().clone(), step: step.id().clone(), outcome });
+        let outcome = StepOutcome::Done("restarted".to_owned());
+        self.ended.push(EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome });
     }
 
-    fn route(&mut self, _: &ClusterId, _: Route) {}
-    fn publish(&mut self, _: &ClusterId, _: &Status) {}
+    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
+    fn publish(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 
-    fn reply(&mut self, _: u64, reply: Reply) {
+    fn reply(&mut self, _: u64, reply: CommandReply) {
         std::fs::write(self.folder.join("reply"), format!("{reply:?}")).unwrap();
     }
 }
 
 /// cp1's API server is dead and waits; the others run and are not ready. etcd serves. Nothing that is done helps.
-fn seen(node: &str, kind: ProbeKind, ill: bool) -> Seen {
+fn seen(node: &str, kind: ProbeKind, ill: bool) -> ProbeOutcome {
     let dead = ill && node == "cp1";
-    Seen::Healthy(match kind {
-        ProbeKind::TalosServices => Facts::TalosServices(TalosServices {
+    ProbeOutcome::Healthy(match kind {
+        ProbeKind::TalosServices => ProbeData::TalosServices(TalosServices {
             version: "v1.13.0".to_owned(),
             services: ["kubelet", "etcd"]
-                .map(|id| Service {
+                .map(|id| TalosService {
                     id: id.to_owned(),
                     state: "Running".to_owned(),
                     healthy: Some(true),
-                    ..Service::default()
+                    ..TalosService::default()
                 })
                 .to_vec(),
         }),
-        ProbeKind::TalosContainers => Facts::TalosContainers(vec![Container {
+        ProbeKind::TalosContainers => ProbeData::TalosContainers(vec![PodContainer {
             name: "kube-apiserver".to_owned(),
             pod: format!("kube-system/kube-apiserver-{node}"),
             pod_uid: "1".to_owned(),
@@ -169,31 +170,34 @@ fn seen(node: &str, kind: ProbeKind, ill: bool) -> Seen {
         }]),
         ProbeKind::TalosKubeletLog => {
             let wait = Duration::from_secs(160);
-            let back_off = BackOff { length: wait, first_said_ago: Duration::ZERO, last_said_ago: Duration::ZERO };
+            let back_off =
+                CrashLoopBackOff { length: wait, first_logged_ago: Duration::ZERO, last_logged_ago: Duration::ZERO };
             // A cause that is over: nothing else is restarted for twice.
-            let ended = Ending { cause: Cause::Etcd, said: String::new(), ago: Duration::from_secs(1) };
-            Facts::TalosKubeletLog(KubeletLog {
+            let ended = ContainerExit { cause: ExitCause::Etcd, log_line: String::new(), age: Duration::from_secs(1) };
+            ProbeData::TalosKubeletLog(KubeletLog {
                 back_off: dead.then_some(back_off),
-                trouble: None,
-                ended: dead.then_some(ended),
+                pod_failure: None,
+                last_exit: dead.then_some(ended),
             })
         }
         ProbeKind::EtcdStatus => {
-            Facts::EtcdStatus(EtcdStatus { cluster_id: 1, leader: 1, term: 2, ..EtcdStatus::default() })
+            ProbeData::EtcdStatus(EtcdStatus { cluster_id: 1, leader: 1, term: 2, ..EtcdStatus::default() })
         }
-        ProbeKind::Apiserver if dead => return Seen::Unhealthy(Failure::Refused),
-        ProbeKind::Apiserver => Facts::Apiserver(Apiserver { ready: !ill, live: true, ..Apiserver::default() }),
-        ProbeKind::TalosStage => Facts::TalosStage("running".to_owned()),
+        ProbeKind::Apiserver if dead => return ProbeOutcome::Unhealthy(ProbeFailure::Refused),
+        ProbeKind::Apiserver => {
+            ProbeData::Apiserver(ApiserverStatus { ready: !ill, live: true, ..ApiserverStatus::default() })
+        }
+        ProbeKind::TalosStage => ProbeData::TalosStage("running".to_owned()),
         ProbeKind::TalosIdentity => {
-            Facts::TalosIdentity(Identity { host_name: node.to_owned(), ..Identity::default() })
+            ProbeData::TalosIdentity(MachineIdentity { host_name: node.to_owned(), ..MachineIdentity::default() })
         }
         _ => kind.empty_facts(),
     })
 }
 
 fn child(orders: &Orders) {
-    let now = |s: u64| Now {
-        mono: Tick((s - orders.starts_at_s) * 1_000),
+    let now = |s: u64| ClockReading {
+        mono: MonotonicTime((s - orders.starts_at_s) * 1_000),
         wall: UnixMs(BASE_MS + i64::try_from(s * 1_000).unwrap()),
     };
     let opened = Journal::open(&orders.folder.join("journal"), now(orders.starts_at_s).wall).unwrap();
@@ -201,20 +205,20 @@ fn child(orders: &Orders) {
     let calls = std::fs::OpenOptions::new().append(true).create(true).open(orders.folder.join("calls")).unwrap();
     let kinds: Vec<_> =
         ProbeKind::ALL.into_iter().filter(|k| !matches!(k, ProbeKind::Vip | ProbeKind::Canary)).collect();
-    let settings = Settings {
-        mode: Mode::Act,
+    let settings = FleetSettings {
+        mode: OperatingMode::Act,
         clusters: [(
             CLUSTER.to_owned(),
             ClusterSettings {
                 nodes: NODES.map(str::to_owned).to_vec(),
-                sources: kinds.iter().copied().collect(),
-                armed: ["restart-kubelet".to_owned()].into(),
+                enabled_probes: kinds.iter().copied().collect(),
+                allowed_playbooks: ["restart-kubelet".to_owned()].into(),
                 ..ClusterSettings::default()
             },
         )]
         .into(),
         playbooks: defib::playbook::load(defib::playbook::SHIPPED, None).unwrap(),
-        ..Settings::default()
+        ..FleetSettings::default()
     };
     let ports = Child {
         journal: opened.journal,
@@ -231,20 +235,20 @@ fn child(orders: &Orders) {
         let mut events = std::mem::take(&mut driver.ports.ended);
         for node in NODES {
             for &kind in &kinds {
-                events.push(Event::Observed(Observation {
-                    target: Target::Node(CLUSTER.to_owned(), node.to_owned()),
+                events.push(EngineEvent::Observed(Observation {
+                    target: ProbeTarget::Node(CLUSTER.to_owned(), node.to_owned()),
                     path: Way::Direct,
                     kind,
-                    sent: now(s).mono,
-                    at: now(s).mono,
-                    seen: seen(node, kind, ill),
+                    sent_at: now(s).mono,
+                    finished_at: now(s).mono,
+                    outcome: seen(node, kind, ill),
                 }));
             }
         }
         if orders.pauses_at_s == Some(s) {
             let (cluster, reason) = (Some(CLUSTER.to_owned()), "maintenance".to_owned());
-            let ask = Ask::Pause { cluster, reason, for_: Duration::from_secs(3_600) };
-            events.push(Event::Asked(Asked { id: 1, by: "somebody@here".to_owned(), ask }));
+            let ask = OperatorAction::Pause { cluster, reason, for_: Duration::from_secs(3_600) };
+            events.push(EngineEvent::CommandReceived(Asked { id: 1, by: "somebody@here".to_owned(), kind: ask }));
         }
         driver.turn(events, now(s));
     }

@@ -11,17 +11,17 @@ use std::time::Duration;
 
 use defib::driver::{Driver, Ports};
 use defib_engine::action::ActionClass;
-use defib_engine::event::{Event, Step};
-use defib_engine::fleet::Settings;
-use defib_engine::ledger::{Effect, Reservation};
-use defib_engine::limit::{Disruptive, Limit};
-use defib_engine::observation::{ClusterId, ProbeKind, Target};
-use defib_engine::record::{Batch, Record, RunEnd};
-use defib_engine::route::Route;
-use defib_engine::saved::Saved;
-use defib_engine::settings::Mode;
-use defib_engine::status::Status;
-use defib_engine::time::{Now, Tick, UnixMs};
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::ledger::{Reservation, RunEffect};
+use defib_engine::limit::{DisruptionLimits, RateLimit};
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::record::{JournalBatch, JournalRecord, RunOutcome};
+use defib_engine::route::ApiRoute;
+use defib_engine::saved::SavedState;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_model::Model;
 use defib_model::fault::{Fault, Kind};
 use defib_model::vip::Way;
@@ -33,63 +33,63 @@ const WEST: &str = "west";
 /// What the program hands out in one turn.
 #[derive(Default)]
 struct Desk {
-    batches: Vec<Batch>,
-    wishes: Vec<(Target, ProbeKind)>,
-    steps: Vec<Step>,
+    batches: Vec<JournalBatch>,
+    wishes: Vec<(ProbeTarget, ProbeKind)>,
+    steps: Vec<StepPermit>,
 }
 
 impl Ports for Desk {
-    fn write(&mut self, batch: Batch) {
+    fn write(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
 
-    fn ask(&mut self, target: Target, kind: ProbeKind) {
+    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
         self.wishes.push((target, kind));
     }
 
-    fn start(&mut self, step: Step) {
+    fn start(&mut self, step: StepPermit) {
         self.steps.push(step);
     }
 
-    fn route(&mut self, _: &ClusterId, _: Route) {}
+    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
 
-    fn publish(&mut self, _: &ClusterId, _: &Status) {}
+    fn publish(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 }
 
 /// Two clusters, and what was written of them.
 struct Stage {
     worlds: BTreeMap<ClusterId, World>,
     driver: Driver<Desk>,
-    now: Tick,
-    wake: Option<Tick>,
-    written: Vec<(Tick, ClusterId, Record)>,
+    now: MonotonicTime,
+    wake: Option<MonotonicTime>,
+    written: Vec<(MonotonicTime, ClusterId, JournalRecord)>,
     /// Steps that can hurt: when, and where.
-    started: Vec<(Tick, ClusterId, ActionClass)>,
+    started: Vec<(MonotonicTime, ClusterId, ActionClass)>,
 }
 
-fn now(mono: Tick) -> Now {
-    Now { mono, wall: UnixMs(BEGINS.0.saturating_add_unsigned(mono.0)) }
+fn now(mono: MonotonicTime) -> ClockReading {
+    ClockReading { mono, wall: UnixMs(BEGINS.0.saturating_add_unsigned(mono.0)) }
 }
 
 impl Stage {
     fn new() -> Stage {
-        Stage::with(Disruptive::default().per_fleet, &Saved::default())
+        Stage::with(DisruptionLimits::default().per_fleet, &SavedState::default())
     }
 
     /// With this limit on machines taken down in both together, and with what an earlier process left.
-    fn with(per_fleet: Limit, saved: &Saved) -> Stage {
+    fn with(per_fleet: RateLimit, saved: &SavedState) -> Stage {
         let playbooks = defib::playbook::load(defib::playbook::SHIPPED, None).unwrap();
-        let mut settings = world::settings(3, Mode::Act, playbooks);
+        let mut settings = world::settings(3, OperatingMode::Act, playbooks);
         let cluster = settings.clusters.values().next().cloned().unwrap();
-        settings.disruptive.per_fleet = per_fleet;
+        settings.disruption_limits.per_fleet = per_fleet;
         settings.clusters = [EAST, WEST].map(|id| (id.to_owned(), cluster.clone())).into();
         let world = |(seed, id): (u64, &str)| {
-            let alone = Settings { clusters: [(id.to_owned(), cluster.clone())].into(), ..settings.clone() };
+            let alone = FleetSettings { clusters: [(id.to_owned(), cluster.clone())].into(), ..settings.clone() };
             (id.to_owned(), World::new(&alone, Model::well(3, Way::KubeVip, seed), seed))
         };
         let mut worlds: BTreeMap<ClusterId, World> = [(1, EAST), (2, WEST)].map(world).into();
         // The clusters have started before the program does.
-        let began = Tick(7_000);
+        let began = MonotonicTime(7_000);
         worlds.values_mut().for_each(|world| drop(world.advance(began, false)));
         let driver = Driver::new(&settings, saved, now(began), Desk::default());
         let (written, started) = (Vec::new(), Vec::new());
@@ -116,8 +116,8 @@ impl Stage {
                 return;
             }
             self.now = at;
-            let events: Vec<Event> = self.worlds.values_mut().flat_map(|world| world.advance(at, true)).collect();
-            self.wake = self.driver.turn(events, now(at)).map(|wake| wake.max(Tick(at.0 + 1)));
+            let events: Vec<EngineEvent> = self.worlds.values_mut().flat_map(|world| world.advance(at, true)).collect();
+            self.wake = self.driver.turn(events, now(at)).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
             let desk = std::mem::take(&mut self.driver.ports);
             self.carry_out(desk);
         }
@@ -127,7 +127,7 @@ impl Stage {
         for batch in desk.batches {
             let (cluster, id) = (batch.cluster.clone(), batch.id);
             self.written.extend(batch.records.into_iter().map(|record| (self.now, cluster.clone(), record)));
-            let stored = Event::Stored { cluster: cluster.clone(), batch: id, result: Ok(()) };
+            let stored = EngineEvent::BatchStored { cluster: cluster.clone(), batch: id, result: Ok(()) };
             self.worlds.get_mut(&cluster).unwrap().tell(Duration::from_millis(2), stored);
         }
         for (target, kind) in desk.wishes {
@@ -145,9 +145,9 @@ impl Stage {
     }
 
     /// When a run of this cluster ended so.
-    fn ended(&self, cluster: &str, how: RunEnd) -> Option<Tick> {
-        let it = |(_, of, record): &&(Tick, ClusterId, Record)| {
-            of == cluster && matches!(record, Record::Run { state, .. } if *state == how)
+    fn ended(&self, cluster: &str, how: RunOutcome) -> Option<MonotonicTime> {
+        let it = |(_, of, record): &&(MonotonicTime, ClusterId, JournalRecord)| {
+            of == cluster && matches!(record, JournalRecord::Run { state, .. } if *state == how)
         };
         self.written.iter().find(it).map(|(at, ..)| *at)
     }
@@ -165,16 +165,19 @@ fn one_machine_of_all_clusters_is_taken_down_at_a_time() {
         panic!("{:?}", stage.started)
     };
     assert_ne!(one, other);
-    let over = stage.ended(one, RunEnd::Recovered).unwrap();
+    let over = stage.ended(one, RunOutcome::Recovered).unwrap();
     assert!(first < &over && &over <= second, "{first:?} {over:?} {second:?}");
-    assert!(stage.ended(other, RunEnd::Recovered).is_some());
+    assert!(stage.ended(other, RunOutcome::Recovered).is_some());
 
     let mut holds = stage.written.iter().filter_map(|(at, of, record)| match record {
-        Record::Hold { check: "one-at-a-time", raised, text, .. } if of == other => Some((at, *raised, text.as_str())),
+        JournalRecord::Blocker { check: "one-at-a-time", raised, text, .. } if of == other => {
+            Some((at, *raised, text.as_str()))
+        }
         _ => None,
     });
-    let elsewhere =
-        |(_, raised, text): &(&Tick, bool, &str)| *raised && *text == "a repair takes a node of another cluster down";
+    let elsewhere = |(_, raised, text): &(&MonotonicTime, bool, &str)| {
+        *raised && *text == "a repair takes a node of another cluster down"
+    };
     assert!(holds.any(|hold| elsewhere(&hold)), "{:?}", stage.written);
     let (lifted, ..) = holds.find(|(_, raised, _)| !raised).unwrap();
     assert!(lifted >= &over && lifted <= second, "{lifted:?}");
@@ -182,7 +185,7 @@ fn one_machine_of_all_clusters_is_taken_down_at_a_time() {
 
 #[test]
 fn all_clusters_together_have_one_limit_on_machines_taken_down() {
-    let mut stage = Stage::with(Limit { count: 1, window: Duration::from_secs(3_600) }, &Saved::default());
+    let mut stage = Stage::with(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &SavedState::default());
     stage.break_(EAST, Kind::HangEtcd, "cp2");
     stage.play(Duration::from_secs(600));
     stage.break_(WEST, Kind::HangEtcd, "cp3");
@@ -196,7 +199,7 @@ fn all_clusters_together_have_one_limit_on_machines_taken_down() {
     // A reboot is announced for a minute, once there is room.
     assert!(apart >= Duration::from_secs(3_600) && apart < Duration::from_secs(3_720), "{apart:?}");
     let told = stage.written.iter().any(|(_, of, record)| match record {
-        Record::Hold { check: "budget", raised: true, text, .. } => {
+        JournalRecord::Blocker { check: "budget", raised: true, text, .. } => {
             of == WEST && text.contains("all clusters: 1 of 1 runs in 1h")
         }
         _ => false,
@@ -207,14 +210,26 @@ fn all_clusters_together_have_one_limit_on_machines_taken_down() {
 #[test]
 fn a_machine_that_was_taken_down_counts_also_after_its_cluster_has_left_the_configuration() {
     let [cluster, node, playbook, run, action] = ["north", "cp1", "reboot", "R-1", "reboot-node"].map(str::to_owned);
-    let (class, at, age, ended) = (ActionClass::Disruptive, BEGINS, Some(Duration::ZERO), Effect::Ended);
+    let (class, at, age, ended) = (ActionClass::Disruptive, BEGINS, Some(Duration::ZERO), RunEffect::Ended);
     let (unheard, changed_nothing) = (None, false);
-    let spent = Reservation { cluster, node, playbook, run, class, at, age, ended, action, unheard, changed_nothing };
-    let saved = Saved { reservations: vec![spent], ..Saved::default() };
-    let mut stage = Stage::with(Limit { count: 1, window: Duration::from_secs(3_600) }, &saved);
+    let spent = Reservation {
+        cluster,
+        node,
+        playbook,
+        run,
+        class,
+        at,
+        age,
+        effect: ended,
+        action,
+        unconfirmed_restart: unheard,
+        changed_nothing,
+    };
+    let saved = SavedState { reservations: vec![spent], ..SavedState::default() };
+    let mut stage = Stage::with(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &saved);
     stage.break_(EAST, Kind::HangEtcd, "cp2");
     stage.play(Duration::from_secs(400));
-    let full = |(.., record): &(Tick, ClusterId, Record)| matches!(record, Record::Hold { check: "budget", text, .. } if text.contains("all clusters: 1 of 1"));
+    let full = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| matches!(record, JournalRecord::Blocker { check: "budget", text, .. } if text.contains("all clusters: 1 of 1"));
     assert!(stage.started.is_empty() && stage.written.iter().any(full), "{:?}", stage.started);
 }
 
@@ -228,9 +243,9 @@ fn gentle_steps_in_two_clusters_do_not_wait_for_each_other() {
         panic!("{:?}", stage.started)
     };
     assert!(one != other && second.since(*first) < Duration::from_secs(10), "{:?}", stage.started);
-    assert_eq!((stage.ended(one, RunEnd::Recovered), stage.ended(other, RunEnd::Recovered)), (None, None));
+    assert_eq!((stage.ended(one, RunOutcome::Recovered), stage.ended(other, RunOutcome::Recovered)), (None, None));
     stage.play(Duration::from_secs(60));
-    assert!(stage.ended(EAST, RunEnd::Recovered).is_some() && stage.ended(WEST, RunEnd::Recovered).is_some());
+    assert!(stage.ended(EAST, RunOutcome::Recovered).is_some() && stage.ended(WEST, RunOutcome::Recovered).is_some());
 }
 
 #[test]
@@ -248,7 +263,7 @@ fn two_outages_in_one_cluster_are_two_incidents_and_the_neighbour_has_none() {
     let left = roots(&stage, EAST);
     assert!(left.is_empty(), "{left:?} {:#?}", stage.written);
     let neighbour =
-        stage.written.iter().find(|(_, of, record)| of == WEST && matches!(record, Record::Incident { .. }));
+        stage.written.iter().find(|(_, of, record)| of == WEST && matches!(record, JournalRecord::Incident { .. }));
     assert!(neighbour.is_none(), "{neighbour:?}");
 }
 

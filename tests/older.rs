@@ -18,9 +18,9 @@ use std::process::Command;
 use defib::journal::recording::{Line, Recording};
 use defib::journal::{Body, Journal, Reader, restore};
 use defib::{compose, daemon::replay, playbook, report::line};
-use defib_engine::event::Event;
-use defib_engine::ledger::Effect;
-use defib_engine::observation::{Facts, Seen, StoppedBy, VmState};
+use defib_engine::event::EngineEvent;
+use defib_engine::ledger::RunEffect;
+use defib_engine::observation::{ProbeData, ProbeOutcome, VmState, VmStopInitiator};
 use defib_engine::time::UnixMs;
 
 /// What a released version left on the lab.
@@ -29,7 +29,7 @@ struct Left {
     /// A minute after its journal's last row.
     now: UnixMs,
     /// The node whose API server hung, and how the run ended by its journal.
-    helped: (&'static str, Effect),
+    helped: (&'static str, RunEffect),
     last_run: u64,
     last_incident: u64,
 }
@@ -38,21 +38,21 @@ const RELEASED: [Left; 3] = [
     Left {
         commit: "360212b",
         now: UnixMs(1_797_543_700_000),
-        helped: ("cp2", Effect::Ended),
+        helped: ("cp2", RunEffect::Ended),
         last_run: 1,
         last_incident: 5,
     },
     Left {
         commit: "bdcaaef6",
         now: UnixMs(1_797_941_700_000),
-        helped: ("cp2", Effect::Ended),
+        helped: ("cp2", RunEffect::Ended),
         last_run: 1,
         last_incident: 3,
     },
     Left {
         commit: "d08f6dbb",
         now: UnixMs(1_798_304_750_000),
-        helped: ("cp2", Effect::Ended),
+        helped: ("cp2", RunEffect::Ended),
         last_run: 1,
         last_incident: 2,
     },
@@ -82,9 +82,9 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         assert_eq!((opened.memory.bad_intents.count, opened.memory.bad_records.count), (0, 0));
         let saved = restore::saved(&opened, None);
         let [spent] = saved.reservations.as_slice() else { unreachable!("one restart was reserved") };
-        assert_eq!((spent.playbook.as_str(), (spent.node.as_str(), spent.ended)), ("restart-apiserver", left.helped));
+        assert_eq!((spent.playbook.as_str(), (spent.node.as_str(), spent.effect)), ("restart-apiserver", left.helped));
         assert_eq!((saved.last_run["lab"], saved.last_incident["lab"]), (left.last_run, left.last_incident));
-        assert_eq!(saved.pauses["lab"].what.reason, "change of disks in rack 2");
+        assert_eq!(saved.pauses["lab"].value.reason, "change of disks in rack 2");
         assert!(saved.harm.is_empty());
     }
 }
@@ -128,16 +128,16 @@ fn what_a_hypervisor_told_of_a_machine_is_read_with_who_stopped_it() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older/6ca263c/vm-stopped-by-person.recording");
     let recording = Recording::read(&file).unwrap();
     let turns = recording.lines.iter().filter_map(|line| if let Line::Turn(turn) = line { Some(turn) } else { None });
-    let vm = |event: &Event| match event {
-        Event::Observed(observation) => match &observation.seen {
-            Seen::Healthy(Facts::HypervisorVm(vm)) if vm.state == VmState::Stopped => Some((**vm).clone()),
+    let vm = |event: &EngineEvent| match event {
+        EngineEvent::Observed(observation) => match &observation.outcome {
+            ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) if vm.state == VmState::Stopped => Some((**vm).clone()),
             _ => None,
         },
         _ => None,
     };
     let stopped = turns.flat_map(|turn| &turn.events).find_map(vm).unwrap();
-    assert_eq!(stopped.stopped_by, Some(StoppedBy::Person("root@pam".to_owned())));
-    assert_eq!((stopped.id, stopped.cpu_units, stopped.answers), (0, Some(1_024), None));
+    assert_eq!(stopped.stopped_by, Some(VmStopInitiator::User("root@pam".to_owned())));
+    assert_eq!((stopped.id, stopped.cpu_units, stopped.qmp_responds), (0, Some(1_024), None));
 }
 
 /// The program's settings from a configuration that a released version ran with, and what it warns of.

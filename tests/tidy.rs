@@ -32,7 +32,7 @@ mod wrap;
 use std::path::{Path, PathBuf};
 
 use defib_engine::diagnosis;
-use defib_engine::proof::Proof;
+use defib_engine::proof::PlaybookProof;
 use walls::Source;
 
 /// A wall, a source that breaks it, and one that does not.
@@ -182,7 +182,11 @@ fn everything_that_can_be_said_has_a_scenario() -> Result<(), String> {
     let missing = said::missing(&scenarios)?;
     assert!(missing.is_empty(), "no scenario shows\n{}", missing.join("\n"));
     let all = said::wanted()?;
-    assert!(all.len() > 2 * (diagnosis::ALL.len() + defib::playbook::SHIPPED.len()), "only {} are wanted", all.len());
+    assert!(
+        all.len() > 2 * (diagnosis::ALL_RULES.len() + defib::playbook::SHIPPED.len()),
+        "only {} are wanted",
+        all.len()
+    );
     assert_eq!(said::missing("")?.len(), all.len(), "without scenarios all of them are missed");
     // What is only asked for, or only said of another, is not shown.
     let asked = scenarios.lines().filter(|line| line.starts_with("> ")).collect::<Vec<_>>().join("\n");
@@ -217,7 +221,7 @@ fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
     let named: Vec<&str> = shipped
         .iter()
         .filter_map(|playbook| match playbook.proof {
-            Proof::Drilled { test, .. } => Some(test),
+            PlaybookProof::LabTested { test, .. } => Some(test),
             _ => None,
         })
         .collect();

@@ -1,11 +1,11 @@
-//! The only place that reads the clocks. The engine's [`Tick`] counts from process start. In a rehearsal, the
+//! The only place that reads the clocks. The engine's [`MonotonicTime`] counts from process start. In a rehearsal, the
 //! simulation loop sets the clock.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use defib_engine::time::{Now, Tick, UnixMs};
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 
 /// An instant expressed as boot ID and uptime, which clock changes do not affect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub struct SimulatedClockHandle(&'static AtomicU64);
 
 impl SimulatedClockHandle {
     /// Sets the time.
-    pub fn set(self, tick: Tick) {
+    pub fn set(self, tick: MonotonicTime) {
         self.0.store(tick.0, Ordering::Relaxed);
     }
 }
@@ -72,27 +72,27 @@ impl Clock {
 
     /// Milliseconds since the start; in a rehearsal, of virtual time.
     #[must_use]
-    pub fn tick(&self) -> Tick {
+    pub fn tick(&self) -> MonotonicTime {
         if let Some((handle, _)) = self.simulated {
-            return Tick(handle.0.load(Ordering::Relaxed));
+            return MonotonicTime(handle.0.load(Ordering::Relaxed));
         }
-        Tick(u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX))
+        MonotonicTime(u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX))
     }
 
     /// The monotonic and the wall-clock time.
     #[must_use]
-    pub fn now(&self) -> Now {
+    pub fn now(&self) -> ClockReading {
         if let Some((_, start_time)) = self.simulated {
             let mono = self.tick();
-            return Now { mono, wall: start_time.after(Duration::from_millis(mono.0)) };
+            return ClockReading { mono, wall: start_time.after(Duration::from_millis(mono.0)) };
         }
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
-        Now { mono: self.tick(), wall: UnixMs(i64::try_from(wall).unwrap_or(i64::MAX)) }
+        ClockReading { mono: self.tick(), wall: UnixMs(i64::try_from(wall).unwrap_or(i64::MAX)) }
     }
 
     /// Converts a tick to an instant, for timers. Meaningless for a simulated clock.
     #[must_use]
-    pub fn to_instant(&self, tick: Tick) -> Instant {
+    pub fn to_instant(&self, tick: MonotonicTime) -> Instant {
         self.origin + Duration::from_millis(tick.0)
     }
 }

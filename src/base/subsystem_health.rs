@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use defib_engine::observation::SafetyNets;
+use defib_engine::observation::SubsystemHealth;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubsystemKind {
@@ -71,9 +71,13 @@ fn lock_failures() -> MutexGuard<'static, BTreeMap<u64, SubsystemFailure>> {
 
 /// Returns the failed subsystems of this process that affect `cluster`.
 #[must_use]
-pub fn failures_for(cluster: &str) -> SafetyNets {
-    SafetyNets {
-        broken: lock_failures().values().filter(|failure| failure.affects(cluster)).map(ToString::to_string).collect(),
+pub fn failures_for(cluster: &str) -> SubsystemHealth {
+    SubsystemHealth {
+        problems: lock_failures()
+            .values()
+            .filter(|failure| failure.affects(cluster))
+            .map(ToString::to_string)
+            .collect(),
     }
 }
 
@@ -117,7 +121,7 @@ mod tests {
     #[test]
     fn failure_persists_until_recovery_or_drop() {
         let test_failures =
-            |cluster: &str| failures_for(cluster).broken.into_iter().filter(|message| message.contains("this-test"));
+            |cluster: &str| failures_for(cluster).problems.into_iter().filter(|message| message.contains("this-test"));
         let test_failures = |cluster| test_failures(cluster).collect::<Vec<_>>();
         let (old, new) = (
             SubsystemHealthReporter::new(SubsystemKind::ApiFallback, "this-test"),

@@ -8,7 +8,7 @@ use crate::config::{Config, Node};
 use crate::logs::Folder;
 use crate::report::{COLUMNS, titled, typed, wrap};
 use defib_engine::diagnosis;
-use defib_engine::observation::Needs;
+use defib_engine::observation::ProbeRequirement;
 use defib_engine::playbook::Playbook;
 
 #[derive(Debug, clap::Args)]
@@ -61,7 +61,8 @@ pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) 
 
 /// Adds the patch for the nodes that send no logs.
 fn add_the_patch(report: &mut Check, config: &Config) {
-    let cluster = config.clusters.iter().find(|one| one.name == report.state.cluster && one.gives(Needs::Logs));
+    let cluster =
+        config.clusters.iter().find(|one| one.name == report.state.cluster && one.gives(ProbeRequirement::Logs));
     let Some((cluster, logs)) = cluster.zip(config.logs) else { return };
     let folder = Folder::beside(&config.journal);
     // Lines that this user may not read are no reason for the patch.
@@ -81,7 +82,7 @@ fn own_address(node: IpAddr) -> Option<IpAddr> {
 
 fn lines(report: &Check, defib: &str) -> Vec<String> {
     // Of a host that defib cannot ask, it has no advice.
-    let blinds = |one: &&Open| diagnosis::blinds(&one.key.finding);
+    let blinds = |one: &&Open| diagnosis::limits_visibility(&one.key.finding);
     let blind: Vec<&Open> = report.state.findings.iter().filter(blinds).collect();
     let many = match report.advice.len() {
         0 if !blind.is_empty() => "nothing to improve, as far as defib can see".to_owned(),

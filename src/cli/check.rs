@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_engine::diagnosis;
-use defib_engine::event::{Event, Step};
-use defib_engine::fleet::Settings;
-use defib_engine::observation::{ClusterId, Facts, Observation, ProbeKind, Seen, Target};
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::record::Batch;
-use defib_engine::route::Route;
-use defib_engine::saved::Saved;
-use defib_engine::status::Status;
-use defib_engine::time::Human;
+use defib_engine::record::JournalBatch;
+use defib_engine::route::ApiRoute;
+use defib_engine::saved::SavedState;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::HumanDuration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -133,12 +133,12 @@ async fn wait(typed: &Typed, config: &Config, beside: bool, playbooks: Vec<Playb
         };
         let left = limit.saturating_sub(began.elapsed());
         if left.is_zero() {
-            error_line(&format!("defib: timeout: {cluster} is still not as you asked after {}", Human(limit)));
+            error_line(&format!("defib: timeout: {cluster} is still not as you asked after {}", HumanDuration(limit)));
             return reports;
         }
         let now = Some((cluster.clone(), headline.state, root.clone()));
         if now != told {
-            let (left, state) = (Human(Duration::from_secs(left.as_secs() + 1)), headline.state.title());
+            let (left, state) = (HumanDuration(Duration::from_secs(left.as_secs() + 1)), headline.state.title());
             error_line(&format!("defib: waiting up to {left}. {cluster}: {state}: {}", headline.sentence));
         }
         told = now;
@@ -199,7 +199,7 @@ struct Looker<'a> {
     config: &'a Config,
     beside: bool,
     clock: Clock,
-    settings: Settings,
+    settings: FleetSettings,
     clients: Arc<Clients>,
     observer: Arc<Observer>,
     /// Warnings are printed at the first look only.
@@ -210,7 +210,7 @@ struct Looker<'a> {
 impl Looker<'_> {
     fn new(config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Looker<'_> {
         let clock = Clock::start();
-        let settings = Settings { seen_once: true, ..compose::settings(config, playbooks) };
+        let settings = FleetSettings { one_shot: true, ..compose::settings(config, playbooks) };
         let clients = Arc::new(Clients::new(&config.clusters));
         let observer = Arc::new(Observer::through(Arc::clone(&clients), &config.canaries, clock));
         let mut pulse = JoinSet::new();
@@ -235,8 +235,10 @@ impl Looker<'_> {
         let nets = BTreeSet::from_iter(broken.values().filter(|_| warns));
         nets.iter().for_each(|text| error_line(&format!("defib: warning: {text}")));
         for one in &mut seen {
-            if let (Target::Own(cluster), Seen::Healthy(Facts::SafetyNets(nets))) = (&one.target, &mut one.seen) {
-                nets.broken.extend(broken.remove(cluster));
+            if let (ProbeTarget::Local(cluster), ProbeOutcome::Healthy(ProbeData::SafetyNets(nets))) =
+                (&one.target, &mut one.outcome)
+            {
+                nets.problems.extend(broken.remove(cluster));
             }
         }
         seen.sort_by(|a, b| (&a.target, a.kind).cmp(&(&b.target, b.kind)));
@@ -245,15 +247,15 @@ impl Looker<'_> {
         }
 
         let named = crate::daemon::as_the_daemon_sees(config, &seen);
-        let mut driver = Driver::new(settings, &Saved::default(), clock.now(), Watching);
+        let mut driver = Driver::new(settings, &SavedState::default(), clock.now(), Watching);
         let now = clock.now();
-        driver.turn(named.into_iter().map(Event::Observed), now);
+        driver.turn(named.into_iter().map(EngineEvent::Observed), now);
         let report = |cluster: &crate::config::Cluster| {
             let mine: Vec<_> =
                 seen.iter().filter(|one| one.target.cluster().is_none_or(|id| *id == cluster.name)).collect();
             let status = driver.status(&cluster.name)?;
             let missing = api::missing(|needs| cluster.gives(needs));
-            let armed = settings.clusters.get(&cluster.name)?.armed.iter().cloned().collect();
+            let armed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
             let watched = Watched { armed, ..compose::watched(cluster, *beside) };
             Some(api::check(watched.about(config.mode), status, &mine, missing))
         };
@@ -265,9 +267,9 @@ impl Looker<'_> {
 struct Watching;
 
 impl Ports for Watching {
-    fn write(&mut self, _: Batch) {}
-    fn ask(&mut self, _: Target, _: ProbeKind) {}
-    fn start(&mut self, _: Step) {}
-    fn route(&mut self, _: &ClusterId, _: Route) {}
-    fn publish(&mut self, _: &ClusterId, _: &Status) {}
+    fn write(&mut self, _: JournalBatch) {}
+    fn ask(&mut self, _: ProbeTarget, _: ProbeKind) {}
+    fn start(&mut self, _: StepPermit) {}
+    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
+    fn publish(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 }

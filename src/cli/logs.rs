@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use defib_engine::time::{Human, UnixMs};
+use defib_engine::time::{HumanDuration, UnixMs};
 use serde::Serialize;
 
 use super::{Exit, Output, again, duration, error_line, known, out, out_json, said};
@@ -184,7 +184,7 @@ fn list(senders: &[Sender], output: Output, now: UnixMs) -> Exit {
 
 /// `2026-12-22T10:13:19Z, 3m20s ago`.
 fn moment(at_ms: i64, now: UnixMs) -> String {
-    format!("{}, {} ago", wall_clock::format_date_time(at_ms), Human(now.since(UnixMs(at_ms))))
+    format!("{}, {} ago", wall_clock::format_date_time(at_ms), HumanDuration(now.since(UnixMs(at_ms))))
 }
 
 fn lines(sender: &Sender, typed: &Typed, config: &Config, now: UnixMs) -> io::Result<Exit> {

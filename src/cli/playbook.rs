@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::Proof;
-use defib_engine::time::Human;
+use defib_engine::proof::PlaybookProof;
+use defib_engine::time::HumanDuration;
 use serde_json::{Value, json};
 
 use super::{CONFIG, Exit, Output, error_line, out, out_json};
@@ -109,13 +109,13 @@ fn show(name: &str, sheets: &[Sheet]) -> Exit {
     };
     // It is a comment, so that the output is a valid playbook.
     let changed = match sheet.playbook.proof {
-        Proof::Drilled { .. } => "; a changed copy of it is unproven",
+        PlaybookProof::LabTested { .. } => "; a changed copy of it is unproven",
         _ => "",
     };
     let proof = format!("Proof: {}{changed}.", sheet.playbook.proof);
     wrap(&proof, 0, COLUMNS - 2).iter().for_each(|line| out(&format!("# {line}")));
     out("#");
-    out(sheet.playbook.text.trim_end());
+    out(sheet.playbook.source.trim_end());
     Exit::Well
 }
 
@@ -132,15 +132,15 @@ fn list(output: Output, config: Option<&Config>, sheets: &[Sheet]) -> Exit {
             json!({
                 "name": playbook.name,
                 "file": sheet.file,
-                "finding": playbook.when.finding.name,
-                "for_ms": u64::try_from(playbook.when.for_.as_millis()).unwrap_or(u64::MAX),
+                "finding": playbook.trigger.finding.name,
+                "for_ms": u64::try_from(playbook.trigger.open_for.as_millis()).unwrap_or(u64::MAX),
                 "class": playbook.class().to_string(),
                 "steps": playbook.steps.iter().map(ToString::to_string).collect::<Vec<_>>(),
                 "on_failure": playbook.on_failure,
                 // The old name of `on-failure`, for programs that still read it.
                 "otherwise": playbook.on_failure,
                 "proof": playbook.proof.to_string(),
-                "unproven": !playbook.proof.suffices(),
+                "unproven": !playbook.proof.is_sufficient(),
                 "armed": armed(playbook),
             })
         };
@@ -150,9 +150,9 @@ fn list(output: Output, config: Option<&Config>, sheets: &[Sheet]) -> Exit {
     for sheet in sheets {
         let playbook = &sheet.playbook;
         let steps: Vec<String> = playbook.steps.iter().map(ToString::to_string).collect();
-        let (when, class) = (&playbook.when, playbook.class());
+        let (when, class) = (&playbook.trigger, playbook.class());
         out(&format!("{} ({class})", playbook.name));
-        row(format!("  when       {} for {}", when.finding.name, Human(when.for_)));
+        row(format!("  when       {} for {}", when.finding.name, HumanDuration(when.open_for)));
         row(format!("  does       {}", steps.join(", then ")));
         row(format!("  on failure {}", playbook.on_failure.as_deref().unwrap_or("notify")));
         let armed = armed(playbook);

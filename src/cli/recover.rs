@@ -20,7 +20,7 @@ use serde::Serialize;
 use super::call::{CallError, Caller, unreached};
 use super::{Exit, Output, again, complain, error_line, known_node, out_json, real, runtime, show, the_one, wrapped};
 use crate::api::{self, CommandRequest, LiftedBy, OTHERWISE, Offer, State};
-use crate::config::{Cluster, Config, Mode};
+use crate::config::{Cluster, Config, OperatingMode};
 use crate::daemon::{self, DaemonError};
 use crate::journal::{self, Body, JournalError, NewRecord};
 use crate::report::picture;
@@ -225,7 +225,7 @@ async fn alone(
     mut config: Config,
     playbooks: Vec<Playbook>,
 ) -> Option<Exit> {
-    config.mode = Mode::Observe;
+    config.mode = OperatingMode::Observe;
     let defib = again(&config);
     let mut signals = match daemon::signalled() {
         Ok(signals) => signals,
@@ -478,26 +478,34 @@ impl<'a> Talk<'a> {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::hold::Lift;
+    use defib_engine::blocker::UnblockCondition;
     use defib_engine::observation::ProbeKind;
-    use defib_engine::time::Tick;
+    use defib_engine::time::MonotonicTime;
 
     use super::*;
 
     #[test]
     fn whoever_asks_to_wait_waits_for_all_but_a_persons_word() {
-        let worth = |lift: Lift, asked| may_lift((&lift).into(), asked);
-        assert!(worth(Lift::At(Tick(5_000)), false) && worth(Lift::At(Tick(5_000)), true));
+        let worth = |lift: UnblockCondition, asked| may_lift((&lift).into(), asked);
+        assert!(
+            worth(UnblockCondition::At(MonotonicTime(5_000)), false)
+                && worth(UnblockCondition::At(MonotonicTime(5_000)), true)
+        );
         for by_itself in [
-            Lift::Clears("etcd-quorum-lost"),
-            Lift::Fresh(ProbeKind::Apiserver),
-            Lift::RunEnds,
-            Lift::Journal,
-            Lift::Patient,
+            UnblockCondition::FindingCloses("etcd-quorum-lost"),
+            UnblockCondition::FreshProbe(ProbeKind::Apiserver),
+            UnblockCondition::RunEnds,
+            UnblockCondition::JournalWritable,
+            UnblockCondition::NodeStateChange,
         ] {
             assert!(worth(by_itself.clone(), true) && !worth(by_itself, false));
         }
-        for word in [Lift::Person, Lift::Approval, Lift::Ack, Lift::Configured(ProbeKind::Vip)] {
+        for word in [
+            UnblockCondition::OperatorChange,
+            UnblockCondition::Approval,
+            UnblockCondition::Ack,
+            UnblockCondition::ProbeConfigured(ProbeKind::Vip),
+        ] {
             assert!(!worth(word.clone(), true) && !worth(word, false));
         }
     }

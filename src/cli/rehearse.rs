@@ -13,8 +13,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::Proof;
-use defib_engine::settings::Mode;
+use defib_engine::proof::PlaybookProof;
+use defib_engine::settings::OperatingMode;
 use defib_engine::time::UnixMs;
 use serde_json::json;
 
@@ -112,12 +112,12 @@ enum May {
     Act,
 }
 
-impl From<May> for Mode {
-    fn from(may: May) -> Mode {
+impl From<May> for OperatingMode {
+    fn from(may: May) -> OperatingMode {
         match may {
-            May::Observe => Mode::Observe,
-            May::Ask => Mode::Ask,
-            May::Act => Mode::Act,
+            May::Observe => OperatingMode::Observe,
+            May::Ask => OperatingMode::Ask,
+            May::Act => OperatingMode::Act,
         }
     }
 }
@@ -165,7 +165,7 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
             return Exit::Misuse;
         }
     };
-    let runs = |one: &&Playbook| !one.only_by_hand() && playbook::preferred(&playbooks, one).is_none();
+    let runs = |one: &&Playbook| !one.is_manual_only() && playbook::preferred(&playbooks, one).is_none();
     let armed: Vec<_> = playbooks.iter().filter(runs).map(|one| one.name.clone()).collect();
     let folder = match Folder::make(typed, &armed) {
         Ok(folder) => folder,
@@ -176,7 +176,7 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
     };
     let anywhere = typed.keep.then_some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
     let mut settings = world::settings(3, typed.mode.into(), playbooks);
-    settings.clusters.values_mut().for_each(|cluster| cluster.armed.retain(|name| armed.contains(name)));
+    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(|name| armed.contains(name)));
     if story.on_hypervisor.is_some() {
         world::ask_hypervisor(&mut settings);
     }
@@ -231,7 +231,7 @@ fn receivers(typed: &Typed, file: &Path) -> Result<Vec<Receiver>, String> {
 
 fn play(typed: &Typed, rehearsal: &Rehearsal, folder: &Folder) -> Exit {
     log("warn");
-    let harmless = rehearsal.settings.playbooks.iter().filter(|one| one.proof == Proof::Harmless);
+    let harmless = rehearsal.settings.playbooks.iter().filter(|one| one.proof == PlaybookProof::Harmless);
     let harmless = harmless.map(|one| one.name.clone()).collect();
     let mut printer = Printer {
         text: typed.output == Output::Text,
@@ -410,7 +410,7 @@ fn title(rehearsal: &Rehearsal, folder: &Folder) -> Vec<String> {
             .to_owned(),
     ];
     let mut lines: Vec<String> = text.iter().flat_map(|line| wrap(line, 7, COLUMNS)).collect();
-    if mode == Mode::Ask && rehearsal.speed.is_some() {
+    if mode == OperatingMode::Ask && rehearsal.speed.is_some() {
         lines.push("       While defib waits for your approval, a second takes a second.".to_owned());
     }
     lines.push("       While it runs, you can type in a second terminal:".to_owned());
@@ -462,7 +462,7 @@ impl Drop for Folder {
 /// The configuration with which `status`, `history` and `explain` find the model's journal and socket. It has no
 /// credentials.
 fn configuration(typed: &Typed, armed: &[String]) -> Result<String, String> {
-    let mode = Mode::from(typed.mode);
+    let mode = OperatingMode::from(typed.mode);
     let mut text = format!(
         "# Written by `defib rehearse`: the way to a model's journal, for status and history, and for explain while it goes on. Nothing in it is real.\n\
          mode: {mode}\njournal: .\n"

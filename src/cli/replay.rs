@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use defib_engine::diagnosis;
-use defib_engine::fleet::Settings;
-use defib_engine::limit::Disruptive;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::limit::DisruptionLimits;
 use defib_engine::playbook::Playbook;
-use defib_engine::settings::Mode;
-use defib_engine::threshold::Thresholds;
-use defib_engine::time::{Human, Now};
+use defib_engine::settings::OperatingMode;
+use defib_engine::threshold::ThresholdOverrides;
+use defib_engine::time::{ClockReading, HumanDuration};
 use serde_json::{Value, json};
 
 use super::{Exit, Output, complain, error_line, out, out_json, sentence};
@@ -49,7 +49,7 @@ pub(super) struct Typed {
     set: Vec<String>,
     /// The mode, in place of the recorded one
     #[arg(long, value_parser = mode, value_name = "MODE")]
-    mode: Option<Mode>,
+    mode: Option<OperatingMode>,
     /// Arm this playbook, too
     #[arg(long, value_name = "PLAYBOOK")]
     arm: Vec<String>,
@@ -58,8 +58,10 @@ pub(super) struct Typed {
     output: Output,
 }
 
-fn mode(text: &str) -> Result<Mode, String> {
-    let known = [Mode::Observe, Mode::Ask, Mode::Act].into_iter().find(|mode| mode.to_string() == text);
+fn mode(text: &str) -> Result<OperatingMode, String> {
+    let known = [OperatingMode::Observe, OperatingMode::Ask, OperatingMode::Act]
+        .into_iter()
+        .find(|mode| mode.to_string() == text);
     known.ok_or_else(|| "there are observe, ask and act".to_owned())
 }
 
@@ -89,7 +91,7 @@ pub(super) fn main(typed: &Typed) -> Exit {
 }
 
 /// The recorded settings, the changed settings, and the changes in words.
-fn changed(typed: &Typed, header: &Header) -> Result<(Settings, Settings, Vec<String>), Vec<String>> {
+fn changed(typed: &Typed, header: &Header) -> Result<(FleetSettings, FleetSettings, Vec<String>), Vec<String>> {
     let texts: Vec<(&str, &str)> = header.playbooks.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
     let load = |folder| playbook::load_recorded(&texts, folder).map_err(|problems| vec![problems.to_string()]);
     let (recorded, mut playbooks) = (load(None)?, load(typed.playbooks.as_deref())?);
@@ -97,13 +99,15 @@ fn changed(typed: &Typed, header: &Header) -> Result<(Settings, Settings, Vec<St
     for playbook in &playbooks {
         match header.playbooks.iter().find(|(name, _)| *name == playbook.name) {
             None => changes.push(format!("playbook {} is new", playbook.name)),
-            Some((_, text)) if *text != playbook.text => changes.push(format!("playbook {} is another", playbook.name)),
+            Some((_, text)) if *text != playbook.source => {
+                changes.push(format!("playbook {} is another", playbook.name))
+            }
             Some(_) => {}
         }
     }
     let mut thresholds = header.settings.own.thresholds.clone();
     let mut disruptive = header.settings.disruptive;
-    let armed: BTreeSet<String> = header.settings.own.armed.iter().chain(&typed.arm).cloned().collect();
+    let armed: BTreeSet<String> = header.settings.own.allowed_playbooks.iter().chain(&typed.arm).cloned().collect();
     let before = unfit(&playbooks, &armed, &thresholds);
     for wish in &typed.set {
         match set(wish, &mut playbooks, &mut thresholds, &mut disruptive) {
@@ -115,15 +119,15 @@ fn changed(typed: &Typed, header: &Header) -> Result<(Settings, Settings, Vec<St
     problems.extend(unfit(&playbooks, &armed, &thresholds).into_iter().filter(|one| !before.contains(one)));
     let names: Vec<&str> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
     problems.extend(typed.arm.iter().filter(|name| !names.contains(&name.as_str())).map(|name| unknown(name, &names)));
-    let misfits = diagnosis::ALL
+    let misfits = diagnosis::ALL_RULES
         .iter()
-        .flat_map(|rule| thresholds.misfits(rule.thresholds).into_iter().map(|one| (rule.name, one)));
+        .flat_map(|rule| thresholds.order_violations(rule.thresholds).into_iter().map(|one| (rule.name, one)));
     problems.extend(misfits.map(|(finding, misfit)| format!("defib: --set {finding}: {misfit}")));
     if !problems.is_empty() {
         return Err(problems);
     }
     let mut settings = replay::settings(header, playbooks.clone());
-    settings.disruptive = disruptive;
+    settings.disruption_limits = disruptive;
     for cluster in settings.clusters.values_mut() {
         cluster.thresholds = thresholds.clone();
     }
@@ -133,14 +137,14 @@ fn changed(typed: &Typed, header: &Header) -> Result<(Settings, Settings, Vec<St
     }
     for cluster in settings.clusters.values_mut() {
         for name in &typed.arm {
-            if cluster.armed.insert(name.clone()) {
+            if cluster.allowed_playbooks.insert(name.clone()) {
                 changes.push(format!("{name} is allowed"));
             }
         }
         // As in the daemon, a shipped playbook steps back for a new rival.
         let steps_back = |one: &&Playbook| playbook::preferred(&playbooks, one).is_some();
         for name in playbooks.iter().filter(steps_back).map(|one| &one.name) {
-            if typed.playbooks.is_some() && cluster.armed.remove(name) {
+            if typed.playbooks.is_some() && cluster.allowed_playbooks.remove(name) {
                 changes.push(format!("{name} steps back"));
             }
         }
@@ -153,8 +157,8 @@ fn changed(typed: &Typed, header: &Header) -> Result<(Settings, Settings, Vec<St
 
 /// The lint's complaints about the playbooks with their changes. Armed playbooks are checked against the cluster's
 /// thresholds, as when a configuration is read.
-fn unfit(playbooks: &[Playbook], armed: &BTreeSet<String>, thresholds: &Thresholds) -> Vec<String> {
-    let usual = Thresholds::default();
+fn unfit(playbooks: &[Playbook], armed: &BTreeSet<String>, thresholds: &ThresholdOverrides) -> Vec<String> {
+    let usual = ThresholdOverrides::default();
     let of = |playbook: &Playbook| {
         let name = playbook.name.clone();
         let thresholds = if armed.contains(&name) { thresholds } else { &usual };
@@ -167,8 +171,8 @@ fn unfit(playbooks: &[Playbook], armed: &BTreeSet<String>, thresholds: &Threshol
 fn set(
     wish: &str,
     playbooks: &mut [Playbook],
-    thresholds: &mut Thresholds,
-    disruptive: &mut Disruptive,
+    thresholds: &mut ThresholdOverrides,
+    disruptive: &mut DisruptionLimits,
 ) -> Result<String, String> {
     let parts = wish.split_once('=').and_then(|(path, value)| Some((path.rsplit_once('.')?, value)));
     let Some(((name, key), value)) = parts else {
@@ -178,7 +182,7 @@ fn set(
         set_disruptive(disruptive, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
         return Ok(format!("{name}: {key} is {value}"));
     }
-    if let Some(rule) = diagnosis::rule(name) {
+    if let Some(rule) = diagnosis::find_rule(name) {
         set_threshold(thresholds, rule, key, value).map_err(|problem| format!("defib: --set {problem}"))?;
         return Ok(format!("{name}: {key} is {value}"));
     }
@@ -198,7 +202,7 @@ fn unknown(name: &str, names: &[&str]) -> String {
 
 fn tell(recording: &Recording, changes: &[String], played: &Played) {
     let header = &recording.header;
-    let time = |now: Now| wall_clock::format_time(now.wall.0);
+    let time = |now: ClockReading| wall_clock::format_time(now.wall.0);
     let nodes = header.settings.own.nodes.len();
     if header.model {
         out(MODEL);
@@ -211,7 +215,7 @@ fn tell(recording: &Recording, changes: &[String], played: &Played) {
     sentence(&format!(
         "begins {}, {} before the incident{}",
         wall_clock::format_date_time(header.begins.wall.0),
-        Human(before),
+        HumanDuration(before),
         if header.from_start { ", with the program" } else { "" }
     ));
     match changes {
@@ -235,7 +239,7 @@ fn tell(recording: &Recording, changes: &[String], played: &Played) {
         } else {
             beneath(&sides).iter().for_each(|line| sentence(line));
         }
-        sentence(&format!("played {} of it; from here on the recorded answers no longer fit", Human(length)));
+        sentence(&format!("played {} of it; from here on the recorded answers no longer fit", HumanDuration(length)));
         if changes.is_empty() {
             sentence(unchanged_difference(header));
         }
@@ -246,7 +250,7 @@ fn tell(recording: &Recording, changes: &[String], played: &Played) {
         1 => "the one action is the same".to_owned(),
         many => format!("all {many} actions are the same"),
     };
-    sentence(&format!("played {}: {acts}", Human(length)));
+    sentence(&format!("played {}: {acts}", HumanDuration(length)));
     match &played.row_differs {
         Some(row) => sentence(&format!("from {} on, findings or blocks differ", time(row.at))),
         None => sentence(&format!("the account is the same, row by row ({} rows)", played.rows)),

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::Proof;
+use defib_engine::proof::PlaybookProof;
 
 use super::incident::{Found, Which};
 use super::{Exit, Output, again, out, out_json};
@@ -42,7 +42,7 @@ pub(super) fn main(typed: &Typed, config: &Config, playbooks: &[Playbook]) -> Ex
     // The modelled machines run Talos.
     let watched = Watched { talos: watched.talos || found.model, ..watched };
     let about = watched.about(config.mode);
-    let harmless = playbooks.iter().filter(|one| one.proof == Proof::Harmless).map(|one| one.name.clone());
+    let harmless = playbooks.iter().filter(|one| one.proof == PlaybookProof::Harmless).map(|one| one.name.clone());
     let harmless: BTreeSet<String> = harmless.collect();
     let runs = !found.model && holder(&config.journal).is_some();
     let made = made(Source {

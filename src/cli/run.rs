@@ -7,7 +7,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{Exit, complain, credentials, error_line, log, out, runtime};
 use crate::compose;
-use crate::config::{Config, Mode};
+use crate::config::{Config, OperatingMode};
 use crate::daemon::{self, DaemonError, Left};
 use crate::journal::{JournalError, NewRecord};
 use crate::report::line;
@@ -18,7 +18,7 @@ const USUALLY_LOGGED: &str = "warn,defib::state=info";
 
 pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> Exit {
     let unread = credentials::tell(&config);
-    if !unread.is_empty() && config.mode != Mode::Observe {
+    if !unread.is_empty() && config.mode != OperatingMode::Observe {
         error_line(&format!(
             "defib: {}: only observed until that is mended; nothing is started there by itself",
             Vec::from_iter(unread).join(", ")

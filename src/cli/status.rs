@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib_engine::record::RunEnd;
+use defib_engine::record::RunOutcome;
 use serde_json::{Value, json};
 
 use super::call::{CallError, Caller, listens, unwatched, without_journal};
@@ -13,7 +13,7 @@ use super::{Exit, Output, again, error_line, out, out_json, recover, runtime, sa
 use crate::api::{State, Watched};
 use crate::clock::Clock;
 use crate::compose;
-use crate::config::{Config, Mode};
+use crate::config::{Config, OperatingMode};
 use crate::journal::{Reader, RecordRow, alive};
 use crate::past::{Cluster, Past, Stamp};
 use crate::report::{COLUMNS, line, picture, rows, wrap};
@@ -164,7 +164,8 @@ fn recorded(past: &Past, mut watched: Vec<Watched>, canaries: bool, at_ms: i64) 
     let state = |watched: Watched| {
         // The modelled machines run Talos.
         let watched = Watched { talos: watched.talos || past.model, ..watched };
-        let state = past.cluster(&watched.name).state(watched.about(Mode::Observe), canaries || past.model, at_ms);
+        let state =
+            past.cluster(&watched.name).state(watched.about(OperatingMode::Observe), canaries || past.model, at_ms);
         State { model: past.model, ..state }
     };
     watched.into_iter().map(state).collect()
@@ -192,7 +193,7 @@ fn screen(
 fn last_action(past: &Past) -> Option<String> {
     let (cluster, (row, body)) = past.last_action.as_ref()?;
     let worked = past.cluster(cluster).runs.last().filter(|run| {
-        run.ended.as_ref().is_some_and(|(end, run)| end.seq == row.seq && run.end() == Some(RunEnd::Recovered))
+        run.ended.as_ref().is_some_and(|(end, run)| end.seq == row.seq && run.end() == Some(RunOutcome::Recovered))
     });
     let worked = worked.map(|run| format!("{} on {} worked", run.decided.1.playbook, run.decided.1.node));
     let what = worked.or_else(|| line::of(body).map(|line| format!("{} {}", line.label, line.text)))?;

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_config::{Cluster, Node, Vip};
-use defib_engine::observation::{ProbeKind, Target};
+use defib_engine::observation::{ProbeKind, ProbeTarget};
 use tokio::sync::mpsc;
 
 use crate::client::cluster_api::Management;
@@ -28,7 +28,7 @@ use crate::hypervisor::{self, Driver, Machine};
 const SUSPICIONS_MAX: usize = 64;
 
 /// A target whose held connection ended by itself, and the kind of probe that best shows whether the target has failed.
-pub type Suspicion = (Target, ProbeKind);
+pub type Suspicion = (ProbeTarget, ProbeKind);
 
 /// The clients of every cluster.
 #[derive(Debug)]
@@ -167,7 +167,8 @@ impl ClusterClients {
         let cluster = &self.config;
         let at = |port| SocketAddr::new(node.address, port);
         let suspects = |kind| {
-            let (suspect, suspicion) = (suspect.clone(), (Target::Node(cluster.name.clone(), node.name.clone()), kind));
+            let (suspect, suspicion) =
+                (suspect.clone(), (ProbeTarget::Node(cluster.name.clone(), node.name.clone()), kind));
             // If the queue is full or has no receiver, the next scheduled probe sees the trouble.
             OnDisconnect::new(move || drop(suspect.try_send(suspicion.clone())))
         };

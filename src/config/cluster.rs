@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use defib_base::yaml::{self, SourcePosition, YamlMap, YamlReader};
-use defib_engine::threshold::Thresholds;
+use defib_engine::threshold::ThresholdOverrides;
 
 use super::fields::{path, single};
 use super::hypervisors::Named;
@@ -32,7 +32,7 @@ pub(super) const VM_MOST: usize = 999_999_999;
 pub(super) struct Whole<'a> {
     /// The folder of the file.
     pub(super) folder: &'a Path,
-    pub(super) thresholds: &'a Thresholds,
+    pub(super) thresholds: &'a ThresholdOverrides,
     pub(super) hypervisors: &'a Named,
     /// The journal's folder, if logs are received.
     pub(super) logs: Option<&'a Path>,

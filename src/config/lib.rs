@@ -33,10 +33,10 @@ mod tests;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use defib_engine::limit::Disruptive;
-pub use defib_engine::maintenance::Maintenance;
-pub use defib_engine::settings::Mode;
-use defib_engine::threshold::Thresholds;
+use defib_engine::limit::DisruptionLimits;
+pub use defib_engine::maintenance::MaintenanceWindow;
+pub use defib_engine::settings::OperatingMode;
+use defib_engine::threshold::ThresholdOverrides;
 pub use hypervisors::is_uuid;
 pub use hypervisors::{Endpoint, Hypervisor, Proxmox, Token, Trust};
 pub use lifeline::{Kubeconfig, Lifeline};
@@ -59,7 +59,7 @@ pub struct Config {
     /// The text of the file.
     pub text: String,
     /// Whether defib may act.
-    pub mode: Mode,
+    pub mode: OperatingMode,
     /// The folder of the journal.
     pub journal: PathBuf,
     /// The loopback address of the dashboard, `/metrics`, `/healthz` and `/readyz`.
@@ -75,7 +75,7 @@ pub struct Config {
     /// Network check addresses: addresses outside the clusters that show whether defib's own network works.
     pub canaries: Vec<SocketAddr>,
     /// How often machines may be rebooted, whatever the playbooks say.
-    pub disruptive: Disruptive,
+    pub disruptive: DisruptionLimits,
     /// Who gets messages, at most 16.
     pub notify: Vec<Receiver>,
     /// Where machines send their logs; none: defib receives none.
@@ -112,9 +112,9 @@ pub struct Cluster {
     /// The same for playbooks that were not tested on real components.
     pub arm_unproven: Vec<String>,
     /// Windows in which no playbook, or no disruptive playbook, starts by itself; at most 16.
-    pub maintenance: Vec<Maintenance>,
+    pub maintenance: Vec<MaintenanceWindow>,
     /// Changed thresholds and waits of findings. The cluster's own values override those of the file.
-    pub thresholds: Thresholds,
+    pub thresholds: ThresholdOverrides,
     /// When snapshots of etcd are taken, and where they are kept; none: no snapshots.
     pub snapshots: Option<Schedule>,
     /// The API fallback; none: there is none.

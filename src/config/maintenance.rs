@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use defib_base::yaml::{YamlMap, YamlNode, YamlReader, quote_value};
 use defib_engine::action::ActionClass;
-use defib_engine::maintenance::Maintenance;
+use defib_engine::maintenance::MaintenanceWindow;
 
 use super::keys::{self, names};
 use super::zone::{self, Zone};
@@ -24,12 +24,12 @@ const DAY_MINUTES: u16 = 24 * 60;
 const OFFSET_MINUTES_MAX: i32 = 14 * 60;
 
 /// Reads the list. Windows that cannot be read are left out, and reported to `walk`.
-pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<Maintenance> {
+pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<MaintenanceWindow> {
     let items = walk.list_up_to(node, "maintenance", WINDOWS_MAX).unwrap_or_default();
     items.iter().filter_map(|item| window(walk, item)).collect()
 }
 
-fn window(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Maintenance> {
+fn window(walk: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
     let map = walk.map(node, "a maintenance window", &names(keys::WINDOW))?;
     let days = walk.required(&map, "days").and_then(|node| days(walk, node));
     let hours = span(walk, &map);
@@ -39,16 +39,21 @@ fn window(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Maintenance> {
     });
     let (days, hours) = (days?, hours?);
     let named: Vec<&str> = DAYS.into_iter().zip(days).filter(|(_, on)| *on).map(|(day, _)| day).collect();
-    Some(Maintenance { days, holds: holds?, words: format!("{} {}", named.join(", "), hours.words), ..hours })
+    Some(MaintenanceWindow {
+        days,
+        blocks_from: holds?,
+        description: format!("{} {}", named.join(", "), hours.description),
+        ..hours
+    })
 }
 
 /// The same hours every day.
-pub(super) fn hours(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Maintenance> {
+pub(super) fn hours(walk: &YamlReader<'_>, node: &YamlNode) -> Option<MaintenanceWindow> {
     span(walk, &walk.map(node, "quiet", &names(keys::QUIET))?)
 }
 
 /// `from`, `to` and `offset`, on every day.
-fn span(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Maintenance> {
+fn span(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<MaintenanceWindow> {
     let from = walk.required(map, "from").and_then(|node| minute(walk, node, "from", DAY_MINUTES - 1));
     let to = walk.required(map, "to").and_then(|node| Some((minute(walk, node, "to", DAY_MINUTES)?, node.position)));
     let offset = map.get("offset").map_or_else(|| Some(fixed(0)), |node| offset(walk, node));
@@ -59,14 +64,14 @@ fn span(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Maintenance> {
     }
     let minutes = if to > from { to - from } else { DAY_MINUTES - from + to };
     let clock = |minute: u16| format!("{:02}:{:02}", minute / 60, minute % 60);
-    Some(Maintenance {
+    Some(MaintenanceWindow {
         days: [true; 7],
-        from: Duration::from_secs(u64::from(from) * 60),
+        start: Duration::from_secs(u64::from(from) * 60),
         length: Duration::from_secs(u64::from(minutes) * 60),
         offset_minutes: zone.minutes,
-        shifts: zone.shifts,
-        holds: ActionClass::Service,
-        words: format!("{} to {} {name}", clock(from), clock(to)),
+        offset_transitions: zone.shifts,
+        blocks_from: ActionClass::Service,
+        description: format!("{} to {} {name}", clock(from), clock(to)),
     })
 }
 

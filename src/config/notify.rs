@@ -19,7 +19,7 @@
 use std::path::{Path, PathBuf};
 
 use defib_base::yaml::{YamlMap, YamlNode, YamlReader};
-use defib_engine::maintenance::Maintenance;
+use defib_engine::maintenance::MaintenanceWindow;
 
 use super::keys::{self, names};
 use super::maintenance;
@@ -71,7 +71,7 @@ pub struct Receiver {
     /// The CA of its certificate; none: the public CAs of the web.
     pub ca: Option<PathBuf>,
     /// The hours in which only urgent messages make a sound.
-    pub quiet: Option<Maintenance>,
+    pub quiet: Option<MaintenanceWindow>,
     /// For ntfy: the file whose first line is the URL of the topic to which the button "I have seen it" writes.
     pub seen_url: Option<PathBuf>,
     /// For ntfy: who gets a button of their own.

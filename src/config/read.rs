@@ -8,14 +8,14 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use defib_base::yaml::{self, SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader};
-use defib_engine::limit::Disruptive;
-use defib_engine::threshold::Thresholds;
+use defib_engine::limit::DisruptionLimits;
+use defib_engine::threshold::ThresholdOverrides;
 
 use super::cluster::{self, Read, Whole};
 use super::fields::{canonical, home, socket};
 use super::keys::{self, names};
 use super::machines::across;
-use super::{Cluster, Config, Mode};
+use super::{Cluster, Config, OperatingMode};
 use super::{hypervisors, logs, metrics, notify, thresholds};
 
 /// The greatest size of the file in bytes.
@@ -25,7 +25,8 @@ pub(super) const CLUSTERS_MAX: usize = 500;
 pub(super) const CANARIES_MAX: usize = 16;
 pub(super) const NAMES_MAX: usize = 16;
 /// The modes by name.
-pub(super) const MODES: [(&str, Mode); 3] = [("observe", Mode::Observe), ("ask", Mode::Ask), ("act", Mode::Act)];
+pub(super) const MODES: [(&str, OperatingMode); 3] =
+    [("observe", OperatingMode::Observe), ("ask", OperatingMode::Ask), ("act", OperatingMode::Act)];
 const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9870);
 
 /// Reads and validates the file. Whether the armed playbooks exist is not checked: the program does that.
@@ -93,7 +94,7 @@ pub struct Armed {
     /// Its place in the file.
     pub place: SourcePosition,
     /// The thresholds of the cluster's findings.
-    pub thresholds: Thresholds,
+    pub thresholds: ThresholdOverrides,
 }
 
 impl<'a> Draft<'a> {
@@ -129,9 +130,9 @@ fn document(walk: &YamlReader<'_>, file: &Path, watches: bool) -> Option<(Config
     let metrics_listen = map.get("metrics-listen").and_then(|node| metrics::read(walk, node, folder, listen));
     let hosts = map.get("names").map_or_else(Vec::new, |node| hosts(walk, node));
     let canaries = map.get("canaries").map_or_else(Vec::new, |node| canaries(walk, node));
-    let usual = Thresholds::default();
+    let usual = ThresholdOverrides::default();
     let usual = map.get("thresholds").map_or(usual.clone(), |node| thresholds::read(walk, node, &usual));
-    let disruptive = map.get("disruptive").map_or_else(Disruptive::default, |node| disruptive(walk, node));
+    let disruptive = map.get("disruptive").map_or_else(DisruptionLimits::default, |node| disruptive(walk, node));
     let notify = map.get("notify").map_or_else(Vec::new, |node| notify::read(walk, node, folder, hosts.first()));
     let journal = home(folder).join(text("journal").unwrap_or("journal"));
     let playbooks = text("playbooks").map(|text| folder.join(text));
@@ -176,25 +177,25 @@ fn document(walk: &YamlReader<'_>, file: &Path, watches: bool) -> Option<(Config
     ))
 }
 
-fn mode(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<Mode> {
-    let Some(node) = map.get("mode") else { return Some(Mode::default()) };
+fn mode(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMode> {
+    let Some(node) = map.get("mode") else { return Some(OperatingMode::default()) };
     let find = |text: &str| MODES.iter().find(|(word, _)| *word == text).map(|(_, mode)| *mode);
     walk.keyword(node.position, walk.text(node, "mode")?, "mode", find, MODES.iter().map(|(word, _)| *word))
 }
 
 /// How often machines may be rebooted. Missing keys have their defaults.
-fn disruptive(walk: &YamlReader<'_>, node: &YamlNode) -> Disruptive {
-    let usual = Disruptive::default();
+fn disruptive(walk: &YamlReader<'_>, node: &YamlNode) -> DisruptionLimits {
+    let usual = DisruptionLimits::default();
     let Some(map) = walk.map(node, "disruptive", &names(keys::DISRUPTIVE)) else { return usual };
     let limit = |key: &str, usual| map.get(key).and_then(|node| walk.limit(node, key)).unwrap_or(usual);
-    Disruptive { per_node: limit("per-node", usual.per_node), per_fleet: limit("per-fleet", usual.per_fleet) }
+    DisruptionLimits { per_node: limit("per-node", usual.per_node), per_fleet: limit("per-fleet", usual.per_fleet) }
 }
 
 /// Changes one of these limits, written as in the file.
 ///
 /// # Errors
 /// What is wrong with the key or the value.
-pub fn set_disruptive(disruptive: &mut Disruptive, key: &str, value: &str) -> Result<(), YamlErrors> {
+pub fn set_disruptive(disruptive: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
     let file = format!("disruptive.{key}");
     let walk = YamlReader::new(Path::new(&file), value);
     let read = yaml::parse(&walk).and_then(|node| {

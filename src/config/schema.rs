@@ -4,8 +4,8 @@
 //! file.
 
 use defib_base::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
-use defib_engine::diagnosis::{self, Rule};
-use defib_engine::threshold::Unit;
+use defib_engine::diagnosis::{self, DiagnosisRule};
+use defib_engine::threshold::ThresholdUnit;
 use serde_json::{Map, Value, json};
 
 use super::keys::{self, Key, Shape};
@@ -61,19 +61,19 @@ fn text(pattern: &str) -> Value {
 
 /// Every finding with its thresholds and waits.
 fn findings() -> Value {
-    let figure = |rule: &Rule, key: &str| match rule.thresholds.iter().find(|one| one.name == key) {
+    let figure = |rule: &DiagnosisRule, key: &str| match rule.thresholds.iter().find(|one| one.name == key) {
         Some(one) => match one.unit {
-            Unit::Time => text(DURATION_PATTERN),
-            Unit::Count => json!({ "type": "integer", "minimum": one.least, "maximum": one.most }),
-            _ => json!({ "type": "number", "minimum": one.least, "maximum": one.most }),
+            ThresholdUnit::Time => text(DURATION_PATTERN),
+            ThresholdUnit::Count => json!({ "type": "integer", "minimum": one.min, "maximum": one.max }),
+            _ => json!({ "type": "number", "minimum": one.min, "maximum": one.max }),
         },
         // The other keys are durations: how long a condition must last before its finding opens or closes.
         None => text(DURATION_PATTERN),
     };
-    let finding = |rule: &&'static Rule| {
+    let finding = |rule: &&'static DiagnosisRule| {
         let keys: Map<String, Value> = thresholds::keys(rule).map(|key| (key.to_owned(), figure(rule, key))).collect();
         (rule.name.to_owned(), json!({ "type": "object", "additionalProperties": false, "properties": keys }))
     };
-    let findings: Map<String, Value> = diagnosis::ALL.iter().map(finding).collect();
+    let findings: Map<String, Value> = diagnosis::ALL_RULES.iter().map(finding).collect();
     json!({ "type": "object", "additionalProperties": false, "properties": findings })
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use defib_base::yaml::YamlErrors;
-use defib_engine::limit::Limit;
+use defib_engine::limit::RateLimit;
 use proptest::prelude::*;
 
 use super::*;
@@ -56,7 +56,7 @@ fn a_whole_file_is_read() {
     let file = folder.path().join("defib.yaml");
     std::fs::write(&file, WHOLE).unwrap();
     let config = read(&file).unwrap();
-    assert_eq!(config.mode, Mode::Act);
+    assert_eq!(config.mode, OperatingMode::Act);
     assert_eq!(config.journal, folder.path().join("state/journal"));
     assert_eq!(config.playbooks, Some(folder.path().join("playbooks")));
     assert_eq!(config.listen.to_string(), "[::1]:9870");
@@ -137,7 +137,7 @@ fn etcd_shows_its_figures_where_it_is_said() {
 #[test]
 fn what_is_left_out_has_its_default() {
     let config = read_text("clusters: [{ name: a, nodes: [{ name: n, address: 192.0.2.1 }], arm: }]").unwrap();
-    assert_eq!(config.mode, Mode::Observe);
+    assert_eq!(config.mode, OperatingMode::Observe);
     assert_eq!(config.listen.to_string(), "127.0.0.1:9870");
     assert_eq!(config.journal, config.file.with_file_name("journal"));
     assert_eq!((config.playbooks, config.canaries.len()), (None, 0));
@@ -362,8 +362,8 @@ fn thresholds_of_the_file_and_of_a_cluster_are_read() {
     let lines = "    thresholds:\n      etcd-slow-disk: { fsync-from: 50ms }\n      host-busy: { opens-after: 2m }\nthresholds:\n  \
                  host-busy: { raised-above-percent: 90.5, clear-below-percent: 85 }\n  etcd-slow-disk: { fsync-from: 1s }";
     let config = read_text(with(lines)).unwrap();
-    let all: Vec<_> = config.clusters[0].thresholds.all().collect();
-    let busy = defib_engine::diagnosis::rule("host-busy").unwrap();
+    let all: Vec<_> = config.clusters[0].thresholds.iter().collect();
+    let busy = defib_engine::diagnosis::find_rule("host-busy").unwrap();
     assert_eq!(
         all,
         [
@@ -379,11 +379,11 @@ fn thresholds_of_the_file_and_of_a_cluster_are_read() {
 #[test]
 fn how_often_machines_may_be_taken_down_is_read() {
     let of = |lines: &str| read_text(with(lines)).unwrap().disruptive;
-    let limit = |count, hours: u64| Limit { count, window: std::time::Duration::from_secs(hours * 3_600) };
-    assert_eq!(of(""), Disruptive { per_node: limit(3, 24), per_fleet: limit(6, 1) });
+    let limit = |count, hours: u64| RateLimit { count, window: std::time::Duration::from_secs(hours * 3_600) };
+    assert_eq!(of(""), DisruptionLimits { per_node: limit(3, 24), per_fleet: limit(6, 1) });
     assert_eq!(
         of("disruptive: { per-fleet: 2 per 12h }"),
-        Disruptive { per_node: limit(3, 24), per_fleet: limit(2, 12) }
+        DisruptionLimits { per_node: limit(3, 24), per_fleet: limit(2, 12) }
     );
     let found = problems(with("disruptive: { per-node: 0 per 1h, per-fleet: many, per-host: 1 per 1h }")).join("\n");
     for expected in ["per-node 0 is not from 1", "per-fleet \"many\" is not a count per time", "no key \"per-host\""] {
@@ -419,12 +419,12 @@ fn maintenance_windows_are_read() {
                  - { days: [mon], from: 22:00, to: 01:00, hold: disruptive }\n      - { days: [tue], from: 00:00, to: 24:00, hold: disruptive }";
     let config = read_text(with(lines)).unwrap();
     let windows = &config.clusters[0].maintenance;
-    let words: Vec<_> = windows.iter().map(|window| window.words.as_str()).collect();
+    let words: Vec<_> = windows.iter().map(|window| window.description.as_str()).collect();
     assert_eq!(words, ["sat, sun 02:00 to 04:30 +01:00", "mon 22:00 to 01:00 UTC", "tue 00:00 to 24:00 UTC"]);
     let lengths: Vec<_> = windows.iter().map(|window| window.length.as_secs() / 60).collect();
     assert_eq!(lengths, [150, 180, 1_440]);
     assert_eq!((windows[0].offset_minutes, windows[1].offset_minutes), (60, 0));
-    assert!(windows[0].holds < windows[1].holds);
+    assert!(windows[0].blocks_from < windows[1].blocks_from);
 }
 
 #[test]
@@ -525,7 +525,8 @@ fn who_is_told_is_read() {
     assert_eq!((phone.kind, alive.kind), (Kind::Ntfy, Kind::Heartbeat));
     assert!(phone.url.as_ref().is_some_and(|url| url.ends_with("ntfy-url") && url.is_absolute()), "{phone:?}");
     assert_eq!(alive.url.as_deref(), Some(Path::new("/run/heartbeat")));
-    let quiet = |hour: i64| phone.quiet.as_ref().unwrap().left(defib_engine::time::UnixMs(hour * 3_600_000)).is_some();
+    let quiet =
+        |hour: i64| phone.quiet.as_ref().unwrap().remaining(defib_engine::time::UnixMs(hour * 3_600_000)).is_some();
     assert_eq!([21, 22, 30, 31].map(quiet), [false, true, true, false]);
 }
 

@@ -9,17 +9,17 @@
 use std::time::Duration;
 
 use defib_base::yaml::{YamlNode, YamlReader, quote_value, suggest_or_list};
-use defib_engine::diagnosis::{self, Rule};
-use defib_engine::latch::Timing;
-use defib_engine::threshold::{CLOSES_AFTER, OPENS_AFTER, Threshold, Thresholds, Unit, WAIT_MAX};
-use defib_engine::time::Human;
+use defib_engine::debounce::DebounceTiming;
+use defib_engine::diagnosis::{self, DiagnosisRule};
+use defib_engine::threshold::{CLOSES_AFTER, MAX_DEBOUNCE, OPENS_AFTER, Threshold, ThresholdOverrides, ThresholdUnit};
+use defib_engine::time::HumanDuration;
 
 /// Reads the changes to `usual`. Values that cannot be read are left out, and reported to `walk`.
-pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, usual: &Thresholds) -> Thresholds {
+pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, usual: &ThresholdOverrides) -> ThresholdOverrides {
     let mut thresholds = usual.clone();
-    let findings: Vec<&'static str> = diagnosis::ALL.iter().map(|rule| rule.name).collect();
+    let findings: Vec<&'static str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
     let Some(map) = walk.map(node, "thresholds", &findings) else { return thresholds };
-    for rule in diagnosis::ALL {
+    for rule in diagnosis::ALL_RULES {
         let Some(node) = map.get(rule.name) else { continue };
         let keys: Vec<&'static str> = keys(rule).collect();
         let Some(map) = walk.map(node, "a finding", &keys) else { continue };
@@ -30,7 +30,7 @@ pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, usual: &Thresholds) -
                 walk.error(node.position, problem);
             }
         }
-        for misfit in thresholds.misfits(rule.thresholds) {
+        for misfit in thresholds.order_violations(rule.thresholds) {
             walk.error(node.position, format!("{}: {misfit}", rule.name));
         }
     }
@@ -38,7 +38,7 @@ pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, usual: &Thresholds) -
 }
 
 /// The keys of a finding.
-pub(super) fn keys(rule: &Rule) -> impl Iterator<Item = &'static str> {
+pub(super) fn keys(rule: &DiagnosisRule) -> impl Iterator<Item = &'static str> {
     rule.thresholds.iter().map(|threshold| threshold.name).chain([OPENS_AFTER, CLOSES_AFTER])
 }
 
@@ -46,43 +46,48 @@ pub(super) fn keys(rule: &Rule) -> impl Iterator<Item = &'static str> {
 ///
 /// # Errors
 /// The mistake in words. Whether the value fits the finding's other thresholds is not checked here.
-pub fn set(thresholds: &mut Thresholds, rule: &'static Rule, key: &str, text: &str) -> Result<(), String> {
+pub fn set(
+    thresholds: &mut ThresholdOverrides,
+    rule: &'static DiagnosisRule,
+    key: &str,
+    text: &str,
+) -> Result<(), String> {
     if let Some(threshold) = rule.thresholds.iter().copied().find(|threshold| threshold.name == key) {
         thresholds.set(threshold, figure(threshold, text)?);
         return Ok(());
     }
     let timing = thresholds.timing(rule.name, rule.timing);
     let timing = match key {
-        OPENS_AFTER => Timing { open_after: wait(rule, key, text)?, ..timing },
-        CLOSES_AFTER => Timing { close_after: wait(rule, key, text)?, ..timing },
+        OPENS_AFTER => DebounceTiming { open_after: wait(rule, key, text)?, ..timing },
+        CLOSES_AFTER => DebounceTiming { close_after: wait(rule, key, text)?, ..timing },
         other => {
             let known: Vec<&str> = keys(rule).collect();
             let hint = suggest_or_list(other, &known, "there are");
             return Err(format!("{} has no {}; {hint}", rule.name, quote_value(other)));
         }
     };
-    thresholds.wait(rule.name, timing);
+    thresholds.set_timing(rule.name, timing);
     Ok(())
 }
 
 fn figure(threshold: &Threshold, text: &str) -> Result<f64, String> {
-    let Threshold { finding, name, unit, least, most, .. } = threshold;
+    let Threshold { finding, name, unit, min: least, max: most, .. } = threshold;
     let (form, value) = match unit {
-        Unit::Time => ("a duration such as 500ms or 7d", duration(text).map(|time| time.as_secs_f64())),
-        Unit::Count => ("a whole number", text.parse::<u32>().ok().map(f64::from)),
+        ThresholdUnit::Time => ("a duration such as 500ms or 7d", duration(text).map(|time| time.as_secs_f64())),
+        ThresholdUnit::Count => ("a whole number", text.parse::<u32>().ok().map(f64::from)),
         _ => ("a number", text.parse().ok().filter(|value: &f64| value.is_finite())),
     };
     let value = value.ok_or_else(|| format!("{finding}: {name} {} is not {form}", quote_value(text)))?;
     if !(*least..=*most).contains(&value) {
-        let (least, most) = (threshold.show(*least), threshold.show(*most));
+        let (least, most) = (threshold.format_value(*least), threshold.format_value(*most));
         return Err(format!("{finding}: {name} {} is not between {least} and {most}", quote_value(text)));
     }
     Ok(value)
 }
 
-fn wait(rule: &Rule, key: &str, text: &str) -> Result<Duration, String> {
-    let form = format!("a duration from 0s to {}", Human(WAIT_MAX));
-    let wait = duration(text).filter(|wait| *wait <= WAIT_MAX);
+fn wait(rule: &DiagnosisRule, key: &str, text: &str) -> Result<Duration, String> {
+    let form = format!("a duration from 0s to {}", HumanDuration(MAX_DEBOUNCE));
+    let wait = duration(text).filter(|wait| *wait <= MAX_DEBOUNCE);
     wait.ok_or_else(|| format!("{}: {key} {} is not {form}", rule.name, quote_value(text)))
 }
 

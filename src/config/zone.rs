@@ -84,7 +84,7 @@ mod tests {
         let config = Draft::new(Path::new("defib.yaml"), &text).end().unwrap();
         let since = humantime::parse_rfc3339(&format!("{at}:00Z")).unwrap().duration_since(std::time::UNIX_EPOCH);
         let at = defib_engine::time::UnixMs(0).after(since.unwrap());
-        config.clusters[0].maintenance[0].left(at).map(|left| left.as_secs() / 60)
+        config.clusters[0].maintenance[0].remaining(at).map(|left| left.as_secs() / 60)
     }
 
     #[test]

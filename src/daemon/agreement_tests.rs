@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use defib_engine::event::{Event, ObserverHealth, Step};
-use defib_engine::observation::{ClusterId, ProbeKind, Target};
+use defib_engine::event::{EngineEvent, ObserverHealth, StepPermit};
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::record::Batch;
-use defib_engine::saved::Saved;
-use defib_engine::settings::Mode;
-use defib_engine::status::Status;
-use defib_engine::time::{Now, Tick};
+use defib_engine::record::JournalBatch;
+use defib_engine::saved::SavedState;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_model::story::{self, Story};
 use defib_model::world::{self, BEGINS, CLUSTER, World};
 
@@ -30,24 +30,24 @@ const SECOND: Duration = Duration::from_secs(1);
 /// What the engine asks for in a turn.
 #[derive(Default)]
 struct Asked {
-    batches: Vec<Batch>,
-    probes: Vec<(Target, ProbeKind)>,
-    steps: Vec<Step>,
+    batches: Vec<JournalBatch>,
+    probes: Vec<(ProbeTarget, ProbeKind)>,
+    steps: Vec<StepPermit>,
     states: StateRows,
 }
 
 impl Ports for Asked {
-    fn write(&mut self, batch: Batch) {
+    fn write(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
-    fn ask(&mut self, target: Target, kind: ProbeKind) {
+    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
         self.probes.push((target, kind));
     }
-    fn start(&mut self, step: Step) {
+    fn start(&mut self, step: StepPermit) {
         self.steps.push(step);
     }
-    fn route(&mut self, _: &ClusterId, _: defib_engine::route::Route) {}
-    fn publish(&mut self, cluster: &ClusterId, status: &Status) {
+    fn route(&mut self, _: &ClusterId, _: defib_engine::route::ApiRoute) {}
+    fn publish(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
         self.states.see(cluster, status);
     }
 }
@@ -60,24 +60,28 @@ fn watched() -> Watched {
 
 /// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
 /// on the time, the engine's status and the number of rows.
-fn play(story: &Story, mode: Mode, playbooks: &[Playbook]) -> (Vec<RecordRow>, Vec<(Now, Status, usize)>) {
+fn play(
+    story: &Story,
+    mode: OperatingMode,
+    playbooks: &[Playbook],
+) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
     let mut settings = world::settings(3, mode, playbooks.to_vec());
-    let runs = |one: &&Playbook| !one.only_by_hand() && playbook::preferred(playbooks, one).is_none();
+    let runs = |one: &&Playbook| !one.is_manual_only() && playbook::preferred(playbooks, one).is_none();
     let armed = |name: &String| playbooks.iter().filter(runs).any(|one| one.name == *name);
-    settings.clusters.values_mut().for_each(|cluster| cluster.armed.retain(armed));
+    settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(armed));
     if story.on_hypervisor.is_some() {
         world::ask_hypervisor(&mut settings);
     }
     let settled = Settled { mode, watched: vec![watched()], model: true, ..Settled::default() };
-    let at = |mono: Tick| Now { mono, wall: BEGINS.after(mono.since(Tick(0))) };
-    let (first, mut second) = (Tick(0) + QUIET, Tick(10_000));
+    let at = |mono: MonotonicTime| ClockReading { mono, wall: BEGINS.after(mono.since(MonotonicTime(0))) };
+    let (first, mut second) = (MonotonicTime(0) + QUIET, MonotonicTime(10_000));
     let mut world = World::new(&settings, story.model(1), 1);
-    let mut driver = Driver::new(&settings, &Saved::default(), at(second), Asked::default());
+    let mut driver = Driver::new(&settings, &SavedState::default(), at(second), Asked::default());
     let (mut cues, mut wake, mut served_for) = (story.cues.iter().peekable(), None, 0);
     let (mut rows, mut seconds) = (Vec::<NewRecord>::new(), Vec::new());
     let mut now = at(second);
     loop {
-        now = at([world.next(), wake].into_iter().flatten().fold(second, Tick::min).max(now.mono));
+        now = at([world.next(), wake].into_iter().flatten().fold(second, MonotonicTime::min).max(now.mono));
         while let Some(cue) = cues.next_if(|cue| first + cue.at <= now.mono) {
             for fault in &cue.faults {
                 if cue.breaks {
@@ -88,13 +92,13 @@ fn play(story: &Story, mode: Mode, playbooks: &[Playbook]) -> (Vec<RecordRow>, V
             }
         }
         let mut events = world.advance(now.mono, true);
-        let health = ObserverHealth { late: Duration::ZERO, pause_file: None };
-        events.extend((now.mono == second).then_some(Event::Observer(health)));
-        wake = driver.turn(events, now).map(|wake| wake.max(Tick(now.mono.0 + 1)));
+        let health = ObserverHealth { timer_lag: Duration::ZERO, pause_file: None };
+        events.extend((now.mono == second).then_some(EngineEvent::ObserverHealth(health)));
+        wake = driver.turn(events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
         let Asked { batches, probes, steps, states } = &mut driver.ports;
         for batch in batches.drain(..) {
             rows.extend(records::rows(&batch, None).records);
-            let stored = Event::Stored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
+            let stored = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
             world.tell(Duration::from_millis(2), stored);
         }
         rows.extend(states.due(&settled, now));
@@ -108,7 +112,7 @@ fn play(story: &Story, mode: Mode, playbooks: &[Playbook]) -> (Vec<RecordRow>, V
         seconds.push((now, status.clone(), rows.len()));
         let after = now.mono.since(first + story.lasts()).as_secs();
         served_for = if after > 0 && world.model.takes_writes() { served_for + 1 } else { 0 };
-        if served_for > 30 && status.run.is_none() && (!status.hurts() || after >= 360) || after >= 1_200 {
+        if served_for > 30 && status.run.is_none() && (!status.has_failure() || after >= 360) || after >= 1_200 {
             break;
         }
     }
@@ -166,8 +170,8 @@ fn screens_agree(live: &State, folded: &State, when: &str) {
 
 /// While an incident is at its worst, `report` names the root that `status` names. Later it names one that `status`
 /// has named.
-fn report_agrees(rows: &[RecordRow], status: &Status, (mode, now): (Mode, Now), when: &str) {
-    let Some(incident) = status.worst() else { return };
+fn report_agrees(rows: &[RecordRow], status: &ClusterStatus, (mode, now): (OperatingMode, ClockReading), when: &str) {
+    let Some(incident) = status.worst_incident() else { return };
     let (watched, harmless) = (watched(), BTreeSet::new());
     let source = postmortem::Source {
         about: watched.about(mode),
@@ -182,7 +186,7 @@ fn report_agrees(rows: &[RecordRow], status: &Status, (mode, now): (Mode, Now), 
     };
     // The journal gets an incident after five seconds.
     let Some(report) = postmortem::made(source) else { return };
-    let (level, root) = (Level::of(status), status.root().map(Named::from));
+    let (level, root) = (Level::of(status), status.root_cause().map(Named::from));
     assert!(report.worst >= level || report.ended_ms.is_some(), "{when}: {level} is not in {report:#?}");
     let named =
         |row: &RecordRow| matches!(&row.body, Body::State(one) if one.root.as_ref().map(Named::from) == report.root);
@@ -190,14 +194,14 @@ fn report_agrees(rows: &[RecordRow], status: &Status, (mode, now): (Mode, Now), 
     assert!(report.root == root || past_its_worst, "{when}: status has {root:?}, report {:?}", report.root);
 }
 
-fn agrees(story: &Story, mode: Mode, playbooks: &[Playbook]) {
+fn agrees(story: &Story, mode: OperatingMode, playbooks: &[Playbook]) {
     let (rows, seconds) = play(story, mode, playbooks);
     let watched = watched();
     let about = watched.about(mode);
     let (mut past, mut thread, mut taken) = (Past::default(), Thread::default(), 0);
     let (mut live, mut written, mut reported) = (api::state(Frame::default(), None), None, None);
     for (now, mut status, upto) in seconds {
-        let when = format!("{} in mode {mode} at {:?}", story.name, now.mono.since(Tick(0) + QUIET));
+        let when = format!("{} in mode {mode} at {:?}", story.name, now.mono.since(MonotonicTime(0) + QUIET));
         let at = i64::try_from(now.mono.0).unwrap();
         for row in &rows[std::mem::replace(&mut taken, upto)..upto] {
             thread.take(&row.body, past.take(row), at, at);
@@ -214,7 +218,7 @@ fn agrees(story: &Story, mode: Mode, playbooks: &[Playbook]) {
             report_agrees(&rows[..upto], &status, (mode, now), &when);
         }
         (status.decisions, status.run) = (Vec::new(), None);
-        let (is, root) = (api::headline(about, Some(&status)), status.root().map(Named::from));
+        let (is, root) = (api::headline(about, Some(&status)), status.root_cause().map(Named::from));
         assert_eq!((is.state.name(), &root), (&*shown.state, &shown.root.as_ref().map(Named::from)), "{when}");
         // The reason why something is unknown has figures.
         assert!(is.sentence == shown.sentence || is.state == Level::Unknown, "{when}: {is:#?} {shown:#?}");
@@ -229,11 +233,11 @@ fn agrees(story: &Story, mode: Mode, playbooks: &[Playbook]) {
 #[test]
 fn status_report_page_and_messages_agree_in_every_second_of_every_rehearsal() {
     let playbooks = playbook::load(playbook::SHIPPED, None).unwrap();
-    let observed = story::named("incident-a").map(|story| (story, Mode::Observe));
-    let plays: Vec<_> = story::all().into_iter().map(|story| (story, Mode::Act)).chain(observed).collect();
+    let observed = story::named("incident-a").map(|story| (story, OperatingMode::Observe));
+    let plays: Vec<_> = story::all().into_iter().map(|story| (story, OperatingMode::Act)).chain(observed).collect();
     assert!(plays.len() > 40);
     // Each failure prints its message, and the other stories are still played.
-    let fails = |(story, mode): &&(Story, Mode)| {
+    let fails = |(story, mode): &&(Story, OperatingMode)| {
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| agrees(story, *mode, &playbooks))).is_err()
     };
     assert_eq!(plays.iter().filter(fails).map(|(story, _)| &story.name).collect::<Vec<_>>(), [""; 0]);

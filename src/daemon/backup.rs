@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_engine::observation::{EtcdStatus, Snapshots};
+use defib_engine::observation::{EtcdStatus, SnapshotStatus};
 use defib_engine::time::UnixMs;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
@@ -82,13 +82,13 @@ async fn keep(
 
 /// The cluster has no outage, and no run is under way. A cluster without a status yet is not quiet.
 fn is_quiet(hub: &Hub, cluster: &str) -> bool {
-    hub.latest(cluster).1.is_some_and(|status| !status.hurts() && status.run.is_none())
+    hub.latest(cluster).1.is_some_and(|status| !status.has_failure() && status.run.is_none())
 }
 
 /// If the clock was set back, the newest snapshot lies in the future. It then counts as new, so that not every check
 /// takes another one.
-fn is_due(kept: &Snapshots, now: UnixMs) -> bool {
-    kept.newest.is_none_or(|newest| now.since(newest.at) >= kept.every)
+fn is_due(kept: &SnapshotStatus, now: UnixMs) -> bool {
+    kept.newest.is_none_or(|newest| now.since(newest.taken_at) >= kept.interval)
 }
 
 async fn take(
@@ -130,16 +130,16 @@ async fn off_loop<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + 
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::Snapshot;
+    use defib_engine::observation::SnapshotInfo;
 
     use super::*;
 
     #[test]
     fn one_is_due_when_there_is_none_or_the_newest_is_as_old_as_the_schedule() {
-        let kept = |at: Option<i64>| Snapshots {
-            every: Duration::from_secs(60),
-            newest: at.map(|at| Snapshot { at: UnixMs(at), bytes: 1 }),
-            failed: None,
+        let kept = |at: Option<i64>| SnapshotStatus {
+            interval: Duration::from_secs(60),
+            newest: at.map(|at| SnapshotInfo { taken_at: UnixMs(at), bytes: 1 }),
+            last_error: None,
         };
         assert!(is_due(&kept(None), UnixMs(0)) && is_due(&kept(Some(0)), UnixMs(60_000)));
         assert!(!is_due(&kept(Some(0)), UnixMs(59_999)) && !is_due(&kept(Some(1_000_000)), UnixMs(0)));

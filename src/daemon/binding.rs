@@ -9,11 +9,11 @@ mod uuids;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use defib_engine::fleet::Settings;
+use defib_engine::fleet::FleetSettings;
 use defib_engine::observation::ClusterId;
-use defib_engine::record::Batch;
-use defib_engine::saved::Saved;
-use defib_engine::time::Now;
+use defib_engine::record::JournalBatch;
+use defib_engine::saved::SavedState;
+use defib_engine::time::ClockReading;
 
 pub use self::host_names::as_the_daemon_sees;
 use super::Outside;
@@ -25,19 +25,19 @@ use crate::journal::{Body, WriteBatch, records, restore};
 
 /// The pauses, limits and stops of all clusters, and the machines to which they belong.
 pub(super) struct Binding {
-    saved: Saved,
+    saved: SavedState,
     /// The time of the ages in `saved`.
-    at: Now,
+    at: ClockReading,
     known: Vec<Machine>,
     /// The journal lacks a host name or a UUID of `known`.
     unwritten: bool,
     /// When the current turn began.
-    pub(super) turn: Now,
+    pub(super) turn: ClockReading,
 }
 
 impl Binding {
     /// Begins with what the journal remembers.
-    pub(super) fn new(mut saved: Saved, known: Vec<Machine>, now: Now) -> Binding {
+    pub(super) fn new(mut saved: SavedState, known: Vec<Machine>, now: ClockReading) -> Binding {
         // From now on, no change of the wall clock makes anything older.
         for (age, at) in restore::ages(&mut saved) {
             age.get_or_insert_with(|| now.wall.since(at));
@@ -46,20 +46,20 @@ impl Binding {
     }
 
     /// The state at this time.
-    pub(super) fn saved(&mut self, now: Now) -> &Saved {
+    pub(super) fn saved(&mut self, now: ClockReading) -> &SavedState {
         restore::age_by(&mut self.saved, now.mono.since(self.at.mono));
         self.at = now;
         &self.saved
     }
 
     /// Takes a batch of the current turn. It binds also if the journal refuses it, as it does in the engine.
-    pub(super) fn wrote(&mut self, batch: &Batch) {
+    pub(super) fn wrote(&mut self, batch: &JournalBatch) {
         restore::apply_batch(&mut self.saved, batch, self.turn.mono.since(self.at.mono));
         self.at = self.turn;
     }
 
     /// Goes on with the machines of this configuration. Returns the heirs, and the batch that tells the journal.
-    pub(super) fn follow(&mut self, config: &Config, now: Now) -> (Heirs, WriteBatch) {
+    pub(super) fn follow(&mut self, config: &Config, now: ClockReading) -> (Heirs, WriteBatch) {
         let watched: Vec<Machine> = config.clusters.iter().flat_map(machines).collect();
         let (heirs, known) = heirs::follow(&self.known, &watched, self.last_run());
         self.known = known;
@@ -72,7 +72,7 @@ impl Binding {
     }
 
     /// Hands pauses, limits and stops to these heirs. Returns the batch that tells the journal.
-    fn inherit(&mut self, heirs: &Heirs, now: Now) -> WriteBatch {
+    fn inherit(&mut self, heirs: &Heirs, now: ClockReading) -> WriteBatch {
         heirs::inherit(&mut self.saved, heirs);
         for Heir { from, to, nodes, .. } in &heirs.heirs {
             if from != to {
@@ -92,7 +92,7 @@ impl Binding {
         std::mem::take(&mut self.unwritten).then(|| self.watched(self.turn))
     }
 
-    fn watched(&self, now: Now) -> (i64, Vec<Machine>) {
+    fn watched(&self, now: ClockReading) -> (i64, Vec<Machine>) {
         (now.wall.0, self.known.iter().filter(|one| one.watched).cloned().collect())
     }
 }
@@ -113,9 +113,9 @@ impl<O: Outside> Driver<Live<O>> {
     pub(super) fn reload(
         &mut self,
         config: &Config,
-        settings: &Settings,
+        settings: &FleetSettings,
         moved: &BTreeSet<ClusterId>,
-        now: Now,
+        now: ClockReading,
     ) -> Heirs {
         let (heirs, batch) = self.ports.binding.follow(config, now);
         self.ports.append(batch);
@@ -131,7 +131,12 @@ impl<O: Outside> Driver<Live<O>> {
     }
 
     /// Gives the engine the settings, and what now binds the clusters that have `changed`.
-    fn bind(&mut self, settings: &Settings, (moved, changed): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>), now: Now) {
+    fn bind(
+        &mut self,
+        settings: &FleetSettings,
+        (moved, changed): (&BTreeSet<ClusterId>, &BTreeSet<ClusterId>),
+        now: ClockReading,
+    ) {
         let saved = self.ports.binding.saved(now).clone();
         if let Some(recorder) = &mut self.ports.recorder {
             recorder.settle(settings, (&saved, now), changed);

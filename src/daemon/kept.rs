@@ -1,6 +1,6 @@
 //! What a process takes over from earlier ones: the journal and its contents, or why there is no journal.
 
-use defib_engine::saved::Saved;
+use defib_engine::saved::SavedState;
 
 use super::DaemonError;
 use super::binding::Binding;
@@ -39,14 +39,14 @@ impl Kept {
         match Journal::open(&config.journal, clock.now().wall) {
             Ok(opened) => Ok(Kept::of(opened, config, clock, lived_until_ms)),
             Err(error @ JournalError::Held { .. }) => Err(error.into()),
-            Err(error) => Ok(Kept::new(Err(error), (Saved::default(), Vec::new()), config, clock)),
+            Err(error) => Ok(Kept::new(Err(error), (SavedState::default(), Vec::new()), config, clock)),
         }
     }
 
     /// Hands what was `saved` for the `known` machines to those of the configuration.
     fn new(
         journal: Result<Journal, JournalError>,
-        (saved, known): (Saved, Vec<Machine>),
+        (saved, known): (SavedState, Vec<Machine>),
         config: &Config,
         clock: Clock,
     ) -> Kept {

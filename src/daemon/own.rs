@@ -7,7 +7,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use defib_engine::event::{Event, ObserverHealth};
+use defib_engine::event::{EngineEvent, ObserverHealth};
 use tokio::sync::mpsc;
 
 use crate::clock::Clock;
@@ -36,7 +36,7 @@ pub(super) async fn live(journal: PathBuf) {
 }
 
 /// Reports until the loop has ended.
-pub(super) async fn watch(journal: PathBuf, clock: Clock, events: mpsc::Sender<Event>) {
+pub(super) async fn watch(journal: PathBuf, clock: Clock, events: mpsc::Sender<EngineEvent>) {
     let (mut told, mut late) = (None, Duration::ZERO);
     let mut looking = None;
     loop {
@@ -54,12 +54,12 @@ pub(super) async fn watch(journal: PathBuf, clock: Clock, events: mpsc::Sender<E
                 ))
             }
         };
-        let health = ObserverHealth { late, pause_file };
+        let health = ObserverHealth { timer_lag: late, pause_file };
         // Every timer is a few milliseconds late, so small changes are not reported.
         let news = told.as_ref().is_none_or(|old: &ObserverHealth| {
-            old.pause_file != health.pause_file || old.late.abs_diff(health.late) > Duration::from_millis(20)
+            old.pause_file != health.pause_file || old.timer_lag.abs_diff(health.timer_lag) > Duration::from_millis(20)
         });
-        if news && events.send(Event::Observer(health.clone())).await.is_err() {
+        if news && events.send(EngineEvent::ObserverHealth(health.clone())).await.is_err() {
             return;
         }
         if news {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
-use defib_engine::command::Reply;
-use defib_engine::event::{Event, Step};
-use defib_engine::observation::{ClusterId, ProbeKind, Target};
-use defib_engine::record::{Batch, Record, RunEnd, StepId};
-use defib_engine::route::Route;
-use defib_engine::status::Status;
-use defib_engine::time::{Now, Tick};
+use defib_engine::command::CommandReply;
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::record::{JournalBatch, JournalRecord, RunOutcome, StepId};
+use defib_engine::route::ApiRoute;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{ClockReading, MonotonicTime};
 use tokio::sync::{Notify, mpsc};
 
 use super::binding::Binding;
@@ -45,7 +45,7 @@ pub(super) struct Live<O> {
     pub(super) taken: Arc<Notify>,
     /// The number of batches that were sent to the journal. Each gets one answer.
     pub(super) written: u64,
-    answers: mpsc::Sender<Event>,
+    answers: mpsc::Sender<EngineEvent>,
     pub(super) outside: O,
     story: SyncSender<NewRecord>,
     gauges: Gauges,
@@ -57,7 +57,7 @@ pub(super) struct Live<O> {
     levels: BTreeMap<ClusterId, Body>,
     /// The layers that have changed since.
     levels_changed: BTreeMap<ClusterId, Body>,
-    levels_written_at: Option<Tick>,
+    levels_written_at: Option<MonotonicTime>,
     uptime: Uptime,
     states: StateRows,
     /// `None` without a journal: recordings lie beside it.
@@ -77,7 +77,7 @@ impl<O> Live<O> {
     /// Makes the ports from the journal with the channel for its answers, the hub for readers, and the thread that
     /// prints.
     pub(super) fn new(
-        (journal, answers): (Result<Arc<Journal>, String>, mpsc::Sender<Event>),
+        (journal, answers): (Result<Arc<Journal>, String>, mpsc::Sender<EngineEvent>),
         outside: O,
         (hub, story): (Arc<Hub>, SyncSender<NewRecord>),
         recorder: Option<Recorder>,
@@ -105,8 +105,8 @@ impl<O> Live<O> {
         }
     }
 
-    pub(super) fn asked(&mut self, question: Question) -> Event {
-        Event::Asked(self.owed.take(question))
+    pub(super) fn asked(&mut self, question: Question) -> EngineEvent {
+        EngineEvent::CommandReceived(self.owed.take(question))
     }
 
     pub(super) fn life(&self, body: Body, clock: Clock) {
@@ -141,13 +141,13 @@ impl<O> Live<O> {
     }
 
     /// Gives the journal the minutes that were watched, if that is due.
-    pub(super) fn count_days(&mut self, now: Now) {
+    pub(super) fn count_days(&mut self, now: ClockReading) {
         if self.uptime.is_due(now) {
             self.write_days(now, |_| true);
         }
     }
 
-    fn write_days(&mut self, now: Now, watched: impl Fn(&ClusterId) -> bool) {
+    fn write_days(&mut self, now: ClockReading, watched: impl Fn(&ClusterId) -> bool) {
         let days = self.uptime.take(now, watched);
         if !days.is_empty() {
             self.append(WriteBatch { days, ..WriteBatch::default() });
@@ -155,7 +155,7 @@ impl<O> Live<O> {
     }
 
     /// Writes what `status` shows to the journal if it changed.
-    pub(super) fn states(&mut self, now: Now) {
+    pub(super) fn states(&mut self, now: ClockReading) {
         let records = self.states.due(&self.hub.settled(), now);
         if !records.is_empty() {
             self.append(WriteBatch { records, ..WriteBatch::default() });
@@ -164,7 +164,7 @@ impl<O> Live<O> {
 
     /// Writes the layers' states to the journal if they changed. [`LAYERS_EVERY`] is the shortest interval, so that a
     /// cluster that flaps cannot fill the journal.
-    pub(super) fn layers(&mut self, now: Now) {
+    pub(super) fn layers(&mut self, now: ClockReading) {
         let early = self.levels_written_at.is_some_and(|at| now.mono.since(at) < LAYERS_EVERY);
         if early || self.levels_changed.is_empty() {
             return;
@@ -180,7 +180,7 @@ impl<O> Live<O> {
     }
 
     /// Logs the state on one line, in the same words as on every screen.
-    fn say_the_state(&self, cluster: &ClusterId, status: &Status) {
+    fn say_the_state(&self, cluster: &ClusterId, status: &ClusterStatus) {
         let settled = self.hub.settled();
         let Some(watched) = settled.watched.iter().find(|one| one.name == *cluster) else { return };
         let told = api::headline(watched.about(settled.mode), Some(status));
@@ -213,7 +213,7 @@ impl<O> Live<O> {
             let step = StepId(step);
             let outcome = farewell.end_of(&step, why);
             batch.outcomes.push(records::ended(&step, &outcome, at));
-            let record = records::row(&Record::Outcome { run, step, action, outcome }, &cluster, at, None);
+            let record = records::row(&JournalRecord::Outcome { run, step, action, outcome }, &cluster, at, None);
             self.tell(&record);
             batch.records.push(record);
         }
@@ -225,7 +225,7 @@ impl<O> Live<O> {
 }
 
 impl<O: Outside> Ports for Live<O> {
-    fn write(&mut self, batch: Batch) {
+    fn write(&mut self, batch: JournalBatch) {
         self.written += 1;
         self.binding.wrote(&batch);
         if let Some(recorder) = &mut self.recorder {
@@ -235,10 +235,10 @@ impl<O: Outside> Ports for Live<O> {
         for record in &batch.records {
             // `notify` sends messages to people; these lines are for people who only read the log.
             match record {
-                Record::Run { run, state: RunEnd::Failed | RunEnd::CameBack, text, .. } => {
+                JournalRecord::Run { run, state: RunOutcome::Failed | RunOutcome::Recurred, text, .. } => {
                     tracing::error!(cluster = batch.cluster, run, "{text}; a person is needed");
                 }
-                Record::Harm(harm) => {
+                JournalRecord::Harm(harm) => {
                     tracing::error!(cluster = batch.cluster, run = harm.run, "{harm}; a person is needed");
                 }
                 _ => {}
@@ -261,7 +261,7 @@ impl<O: Outside> Ports for Live<O> {
         }
         let (answers, cluster, id) = (self.answers.clone(), batch.cluster, batch.id);
         let answer = move |result: Result<(), String>| {
-            if answers.try_send(Event::Stored { cluster, batch: id, result }).is_err() {
+            if answers.try_send(EngineEvent::BatchStored { cluster, batch: id, result }).is_err() {
                 tracing::error!("the loop takes no answer of the journal: it has ended or is stuck");
             }
         };
@@ -280,20 +280,20 @@ impl<O: Outside> Ports for Live<O> {
         }
     }
 
-    fn ask(&mut self, target: Target, kind: ProbeKind) {
+    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
         self.outside.ask(target, kind);
     }
 
-    fn start(&mut self, step: Step) {
+    fn start(&mut self, step: StepPermit) {
         let host_name = self.binding.host_name(step.cluster(), step.node());
         self.outside.start(step, host_name);
     }
 
-    fn route(&mut self, cluster: &ClusterId, route: Route) {
+    fn route(&mut self, cluster: &ClusterId, route: ApiRoute) {
         self.outside.lead(cluster, route);
     }
 
-    fn publish(&mut self, cluster: &ClusterId, status: &Status) {
+    fn publish(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
         let changed = self.gauges.show(cluster, status);
         self.hub.publish(cluster, status);
         self.states.see(cluster, status);
@@ -309,20 +309,20 @@ impl<O: Outside> Ports for Live<O> {
         }
     }
 
-    fn takes(&mut self, event: &Event) {
+    fn takes(&mut self, event: &EngineEvent) {
         if let Some(recorder) = &mut self.recorder {
             recorder.takes(event);
         }
     }
 
-    fn turns<'a>(&mut self, now: Now, due: impl Iterator<Item = &'a ClusterId>) {
+    fn turns<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
         self.binding.turn = now;
         if let Some(recorder) = &mut self.recorder {
             recorder.turns(now, due);
         }
     }
 
-    fn reply(&mut self, command: u64, reply: Reply) {
+    fn reply(&mut self, command: u64, reply: CommandReply) {
         self.owed.answer(command, reply);
     }
 }

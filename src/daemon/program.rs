@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
-use defib_engine::event::Event;
-use defib_engine::fleet::Settings;
-use defib_engine::time::Now;
+use defib_engine::event::EngineEvent;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::time::ClockReading;
 use tokio::sync::mpsc;
 
 use super::binding::Binding;
@@ -26,7 +26,7 @@ use crate::web::Listening;
 /// The parts of a program.
 pub(super) struct Parts<'a> {
     pub(super) clock: Clock,
-    pub(super) settings: &'a Settings,
+    pub(super) settings: &'a FleetSettings,
     pub(super) settled: Settled,
     /// The state that earlier processes left.
     pub(super) binding: Binding,
@@ -45,10 +45,10 @@ pub(super) struct Program<O> {
     /// Commands of people.
     pub(super) questions: mpsc::Receiver<Question>,
     /// Answers of the journal.
-    pub(super) answered: mpsc::Receiver<Event>,
+    pub(super) answered: mpsc::Receiver<EngineEvent>,
     pub(super) driver: Driver<Live<O>>,
     /// When the engine began.
-    pub(super) begins: Now,
+    pub(super) begins: ClockReading,
     /// Dropping this ends the service to readers.
     pub(super) _served: Served,
 }

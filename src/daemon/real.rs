@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use defib_engine::event::{Event, Step};
-use defib_engine::observation::{ClusterId, ProbeKind, Target};
-use defib_engine::route::Route;
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::route::ApiRoute;
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
@@ -43,7 +43,7 @@ struct Probes {
     canaries: Option<(Vec<SocketAddr>, Looking)>,
     /// The drivers of the hypervisors, by name. All clusters on a hypervisor share them.
     hypervisors: BTreeMap<String, Arc<dyn Driver>>,
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<EngineEvent>,
     clock: Clock,
     /// Shows when a cluster is quiet enough for a snapshot, and whether one is taken. `None`: no snapshots are taken.
     snapshots: Option<(Arc<Hub>, Arc<Mutex<()>>)>,
@@ -52,7 +52,7 @@ struct Probes {
 /// The probes of one cluster, or those of the network check addresses. They end when this is dropped.
 struct Looking {
     clients: Arc<Clients>,
-    wishes: mpsc::Sender<(Target, ProbeKind)>,
+    wishes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
     _tasks: JoinSet<()>,
 }
 
@@ -61,7 +61,7 @@ impl Real {
     pub(super) fn start(
         config: &Config,
         lifelines: Lifelines,
-        events: mpsc::Sender<Event>,
+        events: mpsc::Sender<EngineEvent>,
         clock: Clock,
         snapshots: Option<Arc<Hub>>,
     ) -> Result<Real, DaemonError> {
@@ -144,14 +144,14 @@ impl Probes {
 }
 
 impl Outside for Real {
-    fn ask(&mut self, target: Target, kind: ProbeKind) {
+    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
         if let Some(looking) = self.probes.of(target.cluster()) {
             // If the queue is full, the probe runs at its usual interval, or before the next action.
             let _ = looking.wishes.try_send((target, kind));
         }
     }
 
-    fn start(&mut self, step: Step, host_name: Option<&str>) {
+    fn start(&mut self, step: StepPermit, host_name: Option<&str>) {
         let _there = self.asking.enter();
         // Without clients the step fails, and says so.
         let Some(Looking { clients, .. }) = self.probes.of(Some(step.cluster())) else {
@@ -163,7 +163,7 @@ impl Outside for Real {
         self.executor.through(Arc::clone(clients)).start(step);
     }
 
-    fn lead(&mut self, cluster: &ClusterId, route: Route) {
+    fn lead(&mut self, cluster: &ClusterId, route: ApiRoute) {
         self.lifelines.lead(cluster, route);
     }
 }

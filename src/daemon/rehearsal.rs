@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use defib_engine::action::ActionClass;
 use defib_engine::diagnosis;
-use defib_engine::event::{Event, ObserverHealth, Step};
-use defib_engine::finding::{Class, FindingKey};
-use defib_engine::fleet::Settings;
-use defib_engine::observation::{ClusterId, NodeName, ProbeKind, Target};
-use defib_engine::route::Route;
-use defib_engine::saved::Saved;
-use defib_engine::status::Status;
-use defib_engine::time::{Tick, UnixMs};
+use defib_engine::event::{EngineEvent, ObserverHealth, StepPermit};
+use defib_engine::finding::{FindingKey, Severity};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, NodeName, ProbeKind, ProbeTarget};
+use defib_engine::route::ApiRoute;
+use defib_engine::saved::SavedState;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{MonotonicTime, UnixMs};
 use tokio::task::JoinHandle;
 
 use self::course::Course;
@@ -48,7 +48,7 @@ use defib_model::world::{BEGINS, CLUSTER, World};
 /// The time before the first cue, from the model's beginning.
 pub const QUIET: Duration = Duration::from_secs(330);
 /// When the program begins: everything in the model has started by then.
-const BEGINS_AT: Tick = Tick(10_000);
+const BEGINS_AT: MonotonicTime = MonotonicTime(10_000);
 /// The modelled VIP.
 const VIP: &str = "192.0.2.100:6443";
 /// How long the journal takes to answer, by the model's clock.
@@ -62,7 +62,7 @@ pub struct Rehearsal {
     /// The faults and repairs, and their times.
     pub story: Story,
     /// The program's settings: those of `model::world::settings`.
-    pub settings: Settings,
+    pub settings: FleetSettings,
     /// The journal's folder. It must not have a journal yet.
     pub journal: PathBuf,
     /// Where the dashboard is served. `None`: nowhere.
@@ -159,7 +159,7 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
         clock,
         settings,
         settled: settled(settings),
-        binding: Binding::new(Saved::default(), Vec::new(), clock.now()),
+        binding: Binding::new(SavedState::default(), Vec::new(), clock.now()),
         journal: Ok(journal),
         folder: &rehearsal.journal,
         listening,
@@ -199,12 +199,12 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
         if now.mono >= pause_file_at {
             pause_file_at = now.mono + PAUSE_FILE_EVERY;
             let pause_file = own::pause_file(&rehearsal.journal);
-            events.push(Event::Observer(ObserverHealth { late: Duration::ZERO, pause_file }));
+            events.push(EngineEvent::ObserverHealth(ObserverHealth { timer_lag: Duration::ZERO, pause_file }));
         }
         if rehearsal.listen.is_some() {
             events.iter().for_each(metrics::taken);
         }
-        wake = turn(&mut driver, events, now).map(|wake| wake.max(Tick(now.mono.0 + 1)));
+        wake = turn(&mut driver, events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
         if let Some(run) = driver.status(&CLUSTER.to_owned()).and_then(|status| course.sees(status, now.mono)) {
             tell(now.wall, Told::Proposed(&run));
         }
@@ -230,7 +230,7 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
         }
         let status = driver.status(&CLUSTER.to_owned());
         let runs = status.is_some_and(|status| status.run.is_some());
-        let whole = status.is_none_or(|status| !status.hurts());
+        let whole = status.is_none_or(|status| !status.has_failure());
         if let Some(end) = course.ends(now.mono, runs, whole) {
             let mut played = course.played(end, now.mono);
             if let (Some(watched), Some(status)) = (settled(settings).watched.first(), status) {
@@ -238,7 +238,7 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
                 played.headline = Some(api::headline(about, Some(status)));
                 // A virtual machine may have used much CPU time then, and little now.
                 let figures = machines::figures(played.records.iter().map(|record| &record.body));
-                let then = Status { figures, ..Status::default() };
+                let then = ClusterStatus { node_metrics: figures, ..ClusterStatus::default() };
                 played.prevention = prevention(story, &watched.nodes, |key| api::steps(about, &then, key));
             }
             tell(now.wall, Told::Over(&played));
@@ -259,9 +259,9 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
 
 /// The first step against the risk that the story is about. That risk existed before service was lost.
 fn prevention(story: &Story, nodes: &[NodeName], steps: impl Fn(&FindingKey) -> Vec<String>) -> Option<String> {
-    let mut rules = story.named.iter().filter_map(|name| diagnosis::rule(name));
-    let rule = rules.find(|rule| story.preventable && rule.class == Class::Risk)?;
-    steps(&rule.about(nodes.first()?)).into_iter().next()
+    let mut rules = story.named.iter().filter_map(|name| diagnosis::find_rule(name));
+    let rule = rules.find(|rule| story.preventable && rule.class == Severity::Risk)?;
+    steps(&rule.finding_key(nodes.first()?)).into_iter().next()
 }
 
 /// How long service is away if nobody acts: the same story and seed, without defib. The result is like that of
@@ -270,7 +270,7 @@ fn prevention(story: &Story, nodes: &[NodeName], steps: impl Fn(&FindingKey) -> 
 pub fn alone(story: &Story, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
     let mut model = story.model(seed);
     let mut course = Course::of(story.clone(), None);
-    let mut now = Tick(0);
+    let mut now = MonotonicTime(0);
     while course.ends(now, false, true).is_none() {
         now = now + STEP;
         course.give(&mut model, now);
@@ -279,7 +279,7 @@ pub fn alone(story: &Story, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
     (std::mem::take(&mut course.service), now.since(course.first))
 }
 
-fn settled(settings: &Settings) -> Settled {
+fn settled(settings: &FleetSettings) -> Settled {
     let watched = settings.clusters.iter().map(|(name, cluster)| Watched {
         name: name.clone(),
         nodes: cluster.nodes.clone(),
@@ -287,7 +287,7 @@ fn settled(settings: &Settings) -> Settled {
         servers: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}:6443")).collect(),
         vip: Some(VIP.to_owned()),
         talos: true,
-        armed: cluster.armed.iter().cloned().collect(),
+        armed: cluster.allowed_playbooks.iter().cloned().collect(),
         beside: settings.clusters.len() > 1,
         owner: None,
         runbook: None,
@@ -311,20 +311,20 @@ fn started(rehearsal: &Rehearsal) -> Start {
 /// Collects the engine's requests until the turn is over.
 #[derive(Default)]
 struct Desk {
-    wishes: Vec<(Target, ProbeKind)>,
-    steps: Vec<Step>,
+    wishes: Vec<(ProbeTarget, ProbeKind)>,
+    steps: Vec<StepPermit>,
 }
 
 impl Outside for Desk {
-    fn ask(&mut self, target: Target, kind: ProbeKind) {
+    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
         self.wishes.push((target, kind));
     }
 
-    fn start(&mut self, step: Step, _: Option<&str>) {
+    fn start(&mut self, step: StepPermit, _: Option<&str>) {
         self.steps.push(step);
     }
 
-    fn lead(&mut self, _: &ClusterId, _: Route) {
+    fn lead(&mut self, _: &ClusterId, _: ApiRoute) {
         // The model has no clients to send anywhere. The route is in the journal, and on the dashboard.
     }
 }

@@ -1,19 +1,19 @@
 //! Loads another configuration into a running daemon. It is read and checked beside the loop, then accepted or refused
 //! as a whole.
 //!
-//! The engine keeps everything that it knows (`Fleet::settle`). The journal, the socket and the dashboard stay. So do
-//! the probes and the API fallback of every cluster that has not changed, and every receiver that has not changed. Left
-//! out: settings that need a restart (`config::changes`).
+//! The engine keeps everything that it knows (`FleetEngine::reconfigure`). The journal, the socket and the dashboard
+//! stay. So do the probes and the API fallback of every cluster that has not changed, and every receiver that has not
+//! changed. Left out: settings that need a restart (`config::changes`).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
-use defib_engine::command::Reply;
-use defib_engine::fleet::Settings;
+use defib_engine::command::CommandReply;
+use defib_engine::fleet::FleetSettings;
 use defib_engine::observation::ClusterId;
 use defib_engine::playbook::Playbook;
-use defib_engine::saved::Saved;
-use defib_engine::time::Now;
+use defib_engine::saved::SavedState;
+use defib_engine::time::ClockReading;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::logs::move_folders;
@@ -42,7 +42,7 @@ pub(super) struct Loaded {
 pub(super) struct Fresh {
     read: Result<(Loaded, Vec<String>), Vec<String>>,
     by: String,
-    answer: oneshot::Sender<Reply>,
+    answer: oneshot::Sender<CommandReply>,
 }
 
 /// Reads the configuration for each request. A disk that hangs blocks nothing else.
@@ -86,7 +86,7 @@ fn judged(old: &Loaded) -> Result<(Loaded, Vec<String>), Vec<String>> {
         return Err(worse);
     }
     let mut told = changes(&old.config, &config);
-    let text = |all: &[Playbook], name: &str| all.iter().find(|one| one.name == name).map(|one| one.text.clone());
+    let text = |all: &[Playbook], name: &str| all.iter().find(|one| one.name == name).map(|one| one.source.clone());
     let names: BTreeSet<&str> = old.playbooks.iter().chain(&playbooks).map(|one| one.name.as_str()).collect();
     told.extend(names.into_iter().filter_map(|name| match (text(&old.playbooks, name), text(&playbooks, name)) {
         (was, is) if was == is => None,
@@ -102,7 +102,7 @@ fn judged(old: &Loaded) -> Result<(Loaded, Vec<String>), Vec<String>> {
 pub(super) struct Running {
     current: watch::Sender<Arc<Loaded>>,
     /// What an earlier process left, and the time of the start.
-    began: (Saved, Now),
+    began: (SavedState, ClockReading),
     without_journal: Option<String>,
     telling: Telling,
 }
@@ -111,7 +111,7 @@ impl Running {
     /// Starts with this configuration, and starts the thread that sends messages.
     pub(super) fn start(
         loaded: Loaded,
-        began: (Saved, Now),
+        began: (SavedState, ClockReading),
         without_journal: Option<String>,
         mut telling: Telling,
     ) -> Result<Running, DaemonError> {
@@ -132,7 +132,7 @@ impl Running {
     }
 
     /// The engine's settings of the current configuration.
-    pub(super) fn settings(&self) -> Settings {
+    pub(super) fn settings(&self) -> FleetSettings {
         let loaded = self.current.borrow();
         compose::settings(&loaded.config, loaded.playbooks.clone())
     }
@@ -159,22 +159,25 @@ impl Running {
         };
         match taken {
             Ok(changes) if changes.is_empty() => {
-                drop(answer.send(Reply::Nothing(format!("nothing has changed in {file} since it was loaded"))));
+                drop(
+                    answer
+                        .send(CommandReply::NothingToDo(format!("nothing has changed in {file} since it was loaded"))),
+                );
             }
             Ok(changes) => {
                 let text = format!("{file} is loaded:\n  {}", changes.join("\n  "));
                 driver.ports.life_then(row(changes, false), clock, move |written| {
                     let note = written.err().map(|why| format!("\nThe journal has no record of this: {why}"));
-                    drop(answer.send(Reply::Done(text + &note.unwrap_or_default())));
+                    drop(answer.send(CommandReply::Done(text + &note.unwrap_or_default())));
                 });
             }
             Err(wrong) => {
                 // The lines with carets are only for the answer, not for the journal.
                 let lines = wrong.iter().map(|one| one.lines().next().unwrap_or_default().to_owned());
                 let text = format!("nothing has changed\n{}", wrong.join("\n"));
-                driver
-                    .ports
-                    .life_then(row(lines.collect(), true), clock, move |_| drop(answer.send(Reply::Refused(text))));
+                driver.ports.life_then(row(lines.collect(), true), clock, move |_| {
+                    drop(answer.send(CommandReply::Refused(text)))
+                });
             }
         }
     }

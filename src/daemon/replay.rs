@@ -11,17 +11,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::check::Guards;
-use defib_engine::command::{Ask, Command, Recover, Reply};
-use defib_engine::event::{Event, Step};
-use defib_engine::fleet::Settings;
-use defib_engine::hold::Hold;
-use defib_engine::observation::{ClusterId, Observation, ProbeKind, Target};
+use defib_engine::blocker::Blocker;
+use defib_engine::check::GuardSet;
+use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand, RecoveryRequest};
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::record::{Batch, StepId};
-use defib_engine::route::Route;
-use defib_engine::status::Status;
-use defib_engine::time::Now;
+use defib_engine::record::{JournalBatch, StepId};
+use defib_engine::route::ApiRoute;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::ClockReading;
 
 use crate::driver::{Driver, Ports};
 use crate::journal::recording::{Header, Intended, Line, Recording, Told, Turn, Wrote};
@@ -33,9 +33,9 @@ pub struct Played {
     /// The number of turns that were played.
     pub turns: usize,
     /// The time of the last turn.
-    pub until: Now,
+    pub until: ClockReading,
     /// Actions since the incident opened that are the same as in the recording, each with its time.
-    pub same: Vec<(Now, Intended)>,
+    pub same: Vec<(ClockReading, Intended)>,
     /// The first difference. The replay ended there.
     pub differs: Option<Difference>,
     /// The number of records that were compared: from the opening of the incident to the first difference.
@@ -50,7 +50,7 @@ pub struct Played {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Difference {
     /// When.
-    pub at: Now,
+    pub at: ClockReading,
     /// The recorded decision.
     pub then: Decision,
     /// The decision of the replay.
@@ -72,7 +72,7 @@ pub enum Decision {
 #[derive(Clone, Debug, PartialEq)]
 pub struct RowDifference {
     /// When.
-    pub at: Now,
+    pub at: ClockReading,
     /// The recorded one.
     pub then: Option<Told>,
     /// The replay's.
@@ -81,15 +81,15 @@ pub struct RowDifference {
 
 /// The settings of a recording, with these playbooks.
 #[must_use]
-pub fn settings(header: &Header, playbooks: Vec<Playbook>) -> Settings {
-    Settings {
+pub fn settings(header: &Header, playbooks: Vec<Playbook>) -> FleetSettings {
+    FleetSettings {
         mode: header.mode,
         clusters: BTreeMap::from([(header.cluster.clone(), header.settings.own.clone())]),
-        canaries: header.canaries.clone(),
+        network_checks: header.canaries.clone(),
         playbooks,
-        disruptive: header.settings.disruptive,
-        seen_once: false,
-        guards: Guards::of_recording(&header.settings.own.sources),
+        disruption_limits: header.settings.disruptive,
+        one_shot: false,
+        guards: GuardSet::of_recording(&header.settings.own.enabled_probes),
     }
 }
 
@@ -97,11 +97,11 @@ pub fn settings(header: &Header, playbooks: Vec<Playbook>) -> Settings {
 /// not done, because a playbook that merely waits writes no record. So a second engine with the `recorded` settings
 /// finds that out.
 #[must_use]
-pub fn play(recording: &Recording, recorded: &Settings, changed: &Settings) -> Played {
+pub fn play(recording: &Recording, recorded: &FleetSettings, changed: &FleetSettings) -> Played {
     let header = &recording.header;
     let turns = turns(&recording.lines);
     let mut player = Player::new(header, changed);
-    let (until, left_out) = (header.begins, changed.guards.left_out());
+    let (until, left_out) = (header.begins, changed.guards.disabled_guard());
     let mut played = Played { turns: 0, until, same: Vec::new(), differs: None, rows: 0, row_differs: None, left_out };
     for (turn, wrote) in &turns {
         player.turn(turn, wrote);
@@ -144,13 +144,13 @@ struct Player<'a> {
     then: Side,
     now: Side,
     /// The newest answer to each probe. `None`: the recording is not older than a guard.
-    answers: Option<BTreeMap<(Target, ProbeKind), Observation>>,
+    answers: Option<BTreeMap<(ProbeTarget, ProbeKind), Observation>>,
 }
 
 impl<'a> Player<'a> {
-    fn new(header: &'a Header, settings: &Settings) -> Player<'a> {
+    fn new(header: &'a Header, settings: &FleetSettings) -> Player<'a> {
         let driver = Driver::new(settings, &header.saved.0, header.begins, Desk::default());
-        let answers = settings.guards.left_out().map(|_| BTreeMap::new());
+        let answers = settings.guards.disabled_guard().map(|_| BTreeMap::new());
         Player { cluster: &header.cluster, driver, then: Side::default(), now: Side::default(), answers }
     }
 
@@ -183,80 +183,91 @@ impl<'a> Player<'a> {
     }
 
     /// The action that was done, or why this engine does not do the `other` action.
-    fn decision(&mut self, own: Option<Decision>, other: Option<&Intended>, at: Now) -> Decision {
+    fn decision(&mut self, own: Option<Decision>, other: Option<&Intended>, at: ClockReading) -> Decision {
         own.or_else(|| Some(self.why_not(other?, at))).unwrap_or(Decision::Held(Vec::new()))
     }
 
     /// What blocks this action here. The engine's records only show blocks of playbooks that would otherwise run, and
     /// its status only those that an open finding calls for. A preview shows all of them.
-    fn why_not(&mut self, act: &Intended, at: Now) -> Decision {
-        let wish = Recover {
+    fn why_not(&mut self, act: &Intended, at: ClockReading) -> Decision {
+        let wish = RecoveryRequest {
             cluster: self.cluster.clone(),
             playbook: Some(act.playbook.clone()),
             node: Some(act.node.clone()),
-            ..Recover::default()
+            ..RecoveryRequest::default()
         };
-        let ask = Event::Asked(Command { id: 0, by: "defib replay".to_owned(), ask: Ask::Preview(wish) });
+        let ask = EngineEvent::CommandReceived(OperatorCommand {
+            id: 0,
+            by: "defib replay".to_owned(),
+            kind: OperatorAction::Preview(wish),
+        });
         self.driver.turn([ask], at);
         let asked = match self.driver.ports.reply.take() {
-            Some(Reply::Preview(preview)) => preview.plans.into_iter().next(),
-            Some(Reply::Refused(_)) => return Decision::Absent(act.playbook.clone()),
+            Some(CommandReply::Preview(preview)) => preview.plans.into_iter().next(),
+            Some(CommandReply::Refused(_)) => return Decision::Absent(act.playbook.clone()),
             _ => None,
         };
-        let words = |hold: &Hold| (hold.check.to_owned(), hold.reason.to_string(), hold.lifts.describe(at.mono));
+        let words =
+            |hold: &Blocker| (hold.check.to_owned(), hold.reason.to_string(), hold.unblock_condition.describe(at.mono));
         let status = self.driver.status(self.cluster);
         let run = status.and_then(|status| status.run.as_ref());
         if let Some(run) = run.filter(|run| run.playbook == act.playbook && run.node == act.node) {
             let text = format!("{} is under way, and {}", run.id, run.phase);
             return Decision::Held(vec![("run".to_owned(), text, "by itself".to_owned())]);
         }
-        let mine = |one: &&defib_engine::status::Decision| one.playbook == act.playbook && one.node == act.node;
-        let judged = status.and_then(|status| status.decisions.iter().find(mine)).map(|one| &one.judgement);
-        let judged = judged.or(asked.as_ref().map(|plan| &plan.judgement));
-        Decision::Held(judged.into_iter().flat_map(|judged| &judged.holds).map(words).collect())
+        let mine = |one: &&defib_engine::status::PlaybookDecision| one.playbook == act.playbook && one.node == act.node;
+        let judged = status.and_then(|status| status.decisions.iter().find(mine)).map(|one| &one.check_results);
+        let judged = judged.or(asked.as_ref().map(|plan| &plan.check_results));
+        Decision::Held(judged.into_iter().flat_map(|judged| &judged.blockers).map(words).collect())
     }
 }
 
 /// An older program asked fewer probes again before an action. So at the time at which it `acted`, each probe that this
 /// engine has `asked` for gets its newest recorded answer once more.
 fn repeat(
-    answers: &mut BTreeMap<(Target, ProbeKind), Observation>,
-    asked: &mut BTreeSet<(Target, ProbeKind)>,
-    events: &mut Vec<Event>,
-    acted: Option<Now>,
+    answers: &mut BTreeMap<(ProbeTarget, ProbeKind), Observation>,
+    asked: &mut BTreeSet<(ProbeTarget, ProbeKind)>,
+    events: &mut Vec<EngineEvent>,
+    acted: Option<ClockReading>,
 ) {
     for event in events.iter() {
-        if let Event::Observed(seen) = event {
+        if let EngineEvent::Observed(seen) = event {
             answers.insert((seen.target.clone(), seen.kind), seen.clone());
         }
     }
     let Some(now) = acted else { return };
-    let again = |seen: &Observation| Event::Observed(Observation { sent: now.mono, at: now.mono, ..seen.clone() });
+    let again = |seen: &Observation| {
+        EngineEvent::Observed(Observation { sent_at: now.mono, finished_at: now.mono, ..seen.clone() })
+    };
     events.extend(std::mem::take(asked).iter().filter_map(|probe| answers.get(probe)).map(again));
 }
 
 /// The turn's events, with the numbers of this engine's batches and steps.
-fn fitted(turn: &Turn, cluster: &ClusterId, (then, now): (&mut Side, &mut Side)) -> Vec<Event> {
+fn fitted(turn: &Turn, cluster: &ClusterId, (then, now): (&mut Side, &mut Side)) -> Vec<EngineEvent> {
     let mut events = Vec::new();
     // Batches that the recording does not have are answered at once, like the recorded ones.
     if then.unanswered.is_empty() {
-        let answer = |batch| Event::Stored { cluster: cluster.clone(), batch, result: Ok(()) };
+        let answer = |batch| EngineEvent::BatchStored { cluster: cluster.clone(), batch, result: Ok(()) };
         events.extend(std::mem::take(&mut now.unanswered).into_iter().map(answer));
     }
     for event in &turn.events {
         match event {
-            Event::Stored { cluster, batch, result } => {
+            EngineEvent::BatchStored { cluster, batch, result } => {
                 then.unanswered.remove(batch);
                 let place = then.batches.iter().rposition(|id| id == batch);
                 let batch = place.and_then(|place| now.batches.get(place)).copied();
                 if let Some(batch) = batch.filter(|batch| now.unanswered.remove(batch)) {
-                    events.push(Event::Stored { cluster: cluster.clone(), batch, result: result.clone() });
+                    events.push(EngineEvent::BatchStored { cluster: cluster.clone(), batch, result: result.clone() });
                 }
             }
-            Event::Ended { cluster, step, outcome } => {
+            EngineEvent::StepEnded { cluster, step, outcome } => {
                 let place = then.steps.iter().position(|id| *id == step.0);
                 let step = place.and_then(|place| now.steps.get(place)).cloned().unwrap_or_else(|| step.0.clone());
-                events.push(Event::Ended { cluster: cluster.clone(), step: StepId(step), outcome: outcome.clone() });
+                events.push(EngineEvent::StepEnded {
+                    cluster: cluster.clone(),
+                    step: StepId(step),
+                    outcome: outcome.clone(),
+                });
             }
             other => events.push(other.clone()),
         }
@@ -314,7 +325,7 @@ impl Side {
 /// Compares the actions of this turn. Returns the first difference: the recorded action, and the replay's.
 fn compare_acts(
     played: &mut Played,
-    at: Now,
+    at: ClockReading,
     (then, now): (&mut Side, &mut Side),
     counts: bool,
 ) -> Option<(Option<Intended>, Option<Intended>)> {
@@ -333,7 +344,7 @@ fn compare_acts(
     None
 }
 
-fn compare_rows(played: &mut Played, at: Now, (then, now): (&mut Side, &mut Side), counts: bool) {
+fn compare_rows(played: &mut Played, at: ClockReading, (then, now): (&mut Side, &mut Side), counts: bool) {
     let (recorded, made) = (std::mem::take(&mut then.rows), std::mem::take(&mut now.rows));
     if !counts || played.row_differs.is_some() {
         return;
@@ -351,27 +362,27 @@ fn compare_rows(played: &mut Played, at: Now, (then, now): (&mut Side, &mut Side
 /// Collects the engine's output. Its other requests need no answer: the recording has the answers.
 #[derive(Default)]
 struct Desk {
-    batches: Vec<Batch>,
-    reply: Option<Reply>,
-    asked: BTreeSet<(Target, ProbeKind)>,
+    batches: Vec<JournalBatch>,
+    reply: Option<CommandReply>,
+    asked: BTreeSet<(ProbeTarget, ProbeKind)>,
 }
 
 impl Ports for Desk {
-    fn write(&mut self, batch: Batch) {
+    fn write(&mut self, batch: JournalBatch) {
         self.batches.push(batch);
     }
 
-    fn ask(&mut self, target: Target, kind: ProbeKind) {
+    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
         self.asked.insert((target, kind));
     }
 
-    fn start(&mut self, _: Step) {}
+    fn start(&mut self, _: StepPermit) {}
 
-    fn route(&mut self, _: &ClusterId, _: Route) {}
+    fn route(&mut self, _: &ClusterId, _: ApiRoute) {}
 
-    fn publish(&mut self, _: &ClusterId, _: &Status) {}
+    fn publish(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 
-    fn reply(&mut self, _: u64, reply: Reply) {
+    fn reply(&mut self, _: u64, reply: CommandReply) {
         self.reply = Some(reply);
     }
 }

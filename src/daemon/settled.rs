@@ -1,7 +1,7 @@
 //! The settings that are in force, in the form that readers see, and that the journal's `start` row stores.
 
-use defib_engine::fleet::Settings;
-use defib_engine::proof::Proof;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::proof::PlaybookProof;
 
 use crate::api::Watched;
 use crate::compose;
@@ -10,8 +10,9 @@ use crate::hub::Settled;
 use crate::journal::body::Start;
 
 /// The current settings, for readers.
-pub(super) fn settled(config: &Config, settings: &Settings, without_journal: Option<String>) -> Settled {
-    let armed = |name: &str| settings.clusters.get(name).map(|cluster| cluster.armed.iter().cloned().collect());
+pub(super) fn settled(config: &Config, settings: &FleetSettings, without_journal: Option<String>) -> Settled {
+    let armed =
+        |name: &str| settings.clusters.get(name).map(|cluster| cluster.allowed_playbooks.iter().cloned().collect());
     let watched = |cluster: &Cluster| Watched {
         armed: armed(&cluster.name).unwrap_or_default(),
         ..compose::watched(cluster, config.clusters.len() > 1)
@@ -21,19 +22,20 @@ pub(super) fn settled(config: &Config, settings: &Settings, without_journal: Opt
 }
 
 /// The same without the clusters.
-pub(super) fn of_program(settings: &Settings) -> Settled {
-    let harmless = settings.playbooks.iter().filter(|one| one.proof == Proof::Harmless).map(|one| one.name.clone());
-    let canaries = !settings.canaries.is_empty();
+pub(super) fn of_program(settings: &FleetSettings) -> Settled {
+    let harmless =
+        settings.playbooks.iter().filter(|one| one.proof == PlaybookProof::Harmless).map(|one| one.name.clone());
+    let canaries = !settings.network_checks.is_empty();
     Settled { mode: settings.mode, canaries, harmless: harmless.collect(), ..Settled::default() }
 }
 
 /// The part of the `start` row that describes the program and its settings, without its clusters.
-pub(super) fn started(settings: &Settings) -> Start {
+pub(super) fn started(settings: &FleetSettings) -> Start {
     Start {
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         mode: settings.mode.to_string(),
-        armed: Some(settings.clusters.values().flat_map(|cluster| cluster.armed.iter().cloned()).collect()),
+        armed: Some(settings.clusters.values().flat_map(|cluster| cluster.allowed_playbooks.iter().cloned()).collect()),
         ..Start::default()
     }
 }

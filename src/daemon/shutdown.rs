@@ -11,8 +11,8 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use defib_engine::action::Action;
-use defib_engine::event::Event;
-use defib_engine::record::{Outcome, StepId};
+use defib_engine::event::EngineEvent;
+use defib_engine::record::{StepId, StepOutcome};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -57,7 +57,7 @@ impl Terminal {
 #[derive(Debug, Default)]
 pub(super) struct Farewell {
     /// The outcomes of steps that were under way.
-    pub(super) heard: BTreeMap<StepId, Outcome>,
+    pub(super) heard: BTreeMap<StepId, StepOutcome>,
     /// The second signal, if one ended the wait.
     pub(super) cut_short: Option<&'static str>,
 }
@@ -101,7 +101,7 @@ pub(super) async fn next_word(ends: &mut Ends) -> &'static str {
 /// Waits for the answers that Talos needs us to wait for, and collects the outcomes of all steps meanwhile.
 pub(super) async fn last_answers(
     awaited: &Awaited,
-    incoming: &mut mpsc::Receiver<Event>,
+    incoming: &mut mpsc::Receiver<EngineEvent>,
     ends: &mut Ends,
     mut say: impl FnMut(String),
 ) -> Farewell {
@@ -126,17 +126,17 @@ pub(super) async fn last_answers(
 }
 
 impl Farewell {
-    fn hear(&mut self, event: Event) {
-        if let Event::Ended { step, outcome, .. } = event {
+    fn hear(&mut self, event: EngineEvent) {
+        if let EngineEvent::StepEnded { step, outcome, .. } = event {
             self.heard.insert(step, outcome);
         }
     }
 
     /// The outcome of a step whose end is not in the journal yet: the answer that came, or *unknown*.
-    pub(super) fn end_of(&mut self, step: &StepId, by: &str) -> Outcome {
+    pub(super) fn end_of(&mut self, step: &StepId, by: &str) -> StepOutcome {
         self.heard.remove(step).unwrap_or_else(|| {
             let at_once = self.cut_short.map_or_else(String::new, |again| format!(", and at once by {again}"));
-            Outcome::Unknown(format!("defib was ended by {by}{at_once}, before this step's end was known"))
+            StepOutcome::Unknown(format!("defib was ended by {by}{at_once}, before this step's end was known"))
         })
     }
 }
@@ -219,14 +219,17 @@ mod tests {
         let (events, mut incoming) = mpsc::channel(4);
         let (tell, mut ends) = mpsc::channel(4);
         let step = |id: &str| StepId(id.to_owned());
-        let outcome = Outcome::Done("restarted".to_owned());
-        let ended = Event::Ended { cluster: "prod".to_owned(), step: step("a"), outcome: outcome.clone() };
+        let outcome = StepOutcome::Done("restarted".to_owned());
+        let ended = EngineEvent::StepEnded { cluster: "prod".to_owned(), step: step("a"), outcome: outcome.clone() };
         events.send(ended).await.unwrap();
         // The same Ctrl-C, sent again by the program that started us.
         tell.send("SIGINT").await.unwrap();
         let mut farewell = last_answers(&Awaited::default(), &mut incoming, &mut ends, |said| panic!("{said}")).await;
         assert_eq!((farewell.cut_short, farewell.end_of(&step("a"), "SIGINT")), (None, outcome));
         let unknown = farewell.end_of(&step("b"), "SIGINT");
-        assert!(matches!(&unknown, Outcome::Unknown(why) if why.contains("ended by SIGINT, before")), "{unknown:?}");
+        assert!(
+            matches!(&unknown, StepOutcome::Unknown(why) if why.contains("ended by SIGINT, before")),
+            "{unknown:?}"
+        );
     }
 }

@@ -7,7 +7,7 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 
 /// Short enough for a watchdog of ten seconds or more.
 const EVERY: Duration = Duration::from_secs(5);
@@ -19,9 +19,9 @@ const READY_WITHIN: Duration = Duration::from_secs(10);
 pub(super) struct Systemd {
     socket: Option<UnixDatagram>,
     /// When the loop ran its first turn.
-    began: Option<Tick>,
+    began: Option<MonotonicTime>,
     /// When the last watchdog signal was sent.
-    told: Option<Tick>,
+    told: Option<MonotonicTime>,
     /// systemd knows that the program is ready.
     ready: bool,
 }
@@ -40,7 +40,12 @@ impl Systemd {
     }
 
     /// The loop has run a turn. The program is ready once the state of every cluster is known, or known to be unknown.
-    pub(super) fn turned(&mut self, now: Tick, knows: impl FnOnce() -> bool, verdict: impl FnOnce() -> String) {
+    pub(super) fn turned(
+        &mut self,
+        now: MonotonicTime,
+        knows: impl FnOnce() -> bool,
+        verdict: impl FnOnce() -> String,
+    ) {
         if self.socket.is_none() {
             return;
         }

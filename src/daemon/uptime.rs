@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::observation::ClusterId;
-use defib_engine::time::{Now, Tick};
+use defib_engine::time::{ClockReading, MonotonicTime};
 
 use crate::api::Level;
 use crate::journal::Day;
@@ -21,26 +21,26 @@ const DAY_MS: i64 = 86_400_000;
 #[derive(Default)]
 pub(super) struct Uptime {
     /// The state of each cluster, and up to when it is counted.
-    states: BTreeMap<ClusterId, (Level, Tick)>,
+    states: BTreeMap<ClusterId, (Level, MonotonicTime)>,
     /// By cluster and day: the milliseconds that were watched, and those of an outage.
     counted: BTreeMap<(ClusterId, i64), (i64, i64)>,
-    taken_at: Tick,
+    taken_at: MonotonicTime,
 }
 
 impl Uptime {
     /// The cluster has this state from now on.
-    pub(super) fn changed(&mut self, cluster: &ClusterId, level: Level, now: Now) {
+    pub(super) fn changed(&mut self, cluster: &ClusterId, level: Level, now: ClockReading) {
         if let Some(before) = self.states.insert(cluster.clone(), (level, now.mono)) {
             self.count(cluster, before, now);
         }
     }
 
-    pub(super) fn is_due(&self, now: Now) -> bool {
+    pub(super) fn is_due(&self, now: ClockReading) -> bool {
         now.mono.since(self.taken_at) >= WRITE_EVERY
     }
 
     /// The minutes up to now. From then on, only the clusters that are `watched` count.
-    pub(super) fn take(&mut self, now: Now, watched: impl Fn(&ClusterId) -> bool) -> Vec<Day> {
+    pub(super) fn take(&mut self, now: ClockReading, watched: impl Fn(&ClusterId) -> bool) -> Vec<Day> {
         for (cluster, state) in std::mem::take(&mut self.states) {
             self.count(&cluster, state, now);
             self.states.extend(watched(&cluster).then_some((cluster, (state.0, now.mono))));
@@ -57,7 +57,7 @@ impl Uptime {
     }
 
     /// The length comes from the clock that nobody can set. The wall clock only says which day it is.
-    fn count(&mut self, cluster: &ClusterId, (level, since): (Level, Tick), now: Now) {
+    fn count(&mut self, cluster: &ClusterId, (level, since): (Level, MonotonicTime), now: ClockReading) {
         let passed = now.mono.since(since);
         if level == Level::Unknown || passed > STEP_MAX {
             return;
@@ -81,7 +81,10 @@ mod tests {
     #[test]
     fn an_outage_counts_for_its_day_and_what_defib_did_not_see_does_not_count() {
         // Midnight comes after 45 s.
-        let at = |s: u32| Now { mono: Tick(u64::from(s) * 1_000), wall: UnixMs(DAY_MS + (i64::from(s) - 45) * 1_000) };
+        let at = |s: u32| ClockReading {
+            mono: MonotonicTime(u64::from(s) * 1_000),
+            wall: UnixMs(DAY_MS + (i64::from(s) - 45) * 1_000),
+        };
         let (mut uptime, prod) = (Uptime::default(), "prod".to_owned());
         let take = |uptime: &mut Uptime, s, stays| -> Vec<_> {
             uptime.take(at(s), |_| stays).iter().map(|one| (one.day, one.watched_minutes, one.outage_minutes)).collect()

@@ -1,197 +1,207 @@
-//! The actions of defib and their names in a playbook. The playbook reader, the JSON Schema and the reference all use
-//! the table [`FORMS`].
+//! Playbook actions and their syntax. The playbook parser, the JSON Schema and the reference are all derived from
+//! [`ACTION_SPECS`].
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::observation::NodeName;
 
-/// What one step of a playbook does.
+/// The operation that one playbook step performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Saves evidence about the node. Harmless.
+    /// Saves evidence about the node. Read-only.
     CollectEvidence,
     /// Restarts a Talos service on the node.
     RestartService {
-        /// The service.
         service: RestartableService,
-        /// How long the call may take.
+        /// Timeout of the call.
         deadline: Duration,
     },
     /// Starts a Talos service on the node.
     StartService {
-        /// The service.
         service: RestartableService,
-        /// How long the call may take.
+        /// Timeout of the call.
         deadline: Duration,
     },
     /// Stops a container of a static pod on the node. The kubelet then starts a new one.
     RestartContainer {
-        /// The container.
         container: RestartableContainer,
-        /// How long the call may take, including the container's own grace period of 10 s.
+        /// Timeout of the call, including the container's 10 s grace period.
         deadline: Duration,
     },
-    /// Frees space in etcd's database and clears its alarm NOSPACE: first a snapshot, then compaction, then each member
-    /// is defragmented, one after another.
+    /// Frees space in the etcd database and clears the NOSPACE alarm: takes a snapshot, compacts, then defragments one
+    /// member at a time.
     ReclaimSpace {
-        /// How long all of it may take.
+        /// Timeout of the whole sequence.
         deadline: Duration,
     },
     /// Moves etcd's leadership from the node's member to another voter.
     MoveLeader {
-        /// The new leader. It is chosen when the step starts; `None` before.
+        /// The new leader. `None` until the step starts.
         to: Option<NodeName>,
-        /// How long the call may take.
+        /// Timeout of the call.
         deadline: Duration,
     },
     /// Changes the node's virtual machine through the hypervisor.
     Vm {
-        /// The change.
-        deed: VmDeed,
-        /// The VM and its host. Chosen when the step starts; `None` before.
-        at: Option<VmAt>,
-        /// How long the call may take, including its task. The VM itself needs longer.
+        operation: VmOperation,
+        /// The VM and its hypervisor host. `None` until the step starts.
+        location: Option<VmLocation>,
+        /// Timeout of the call and its hypervisor task. Does not cover the VM's boot.
         deadline: Duration,
     },
     /// Removes the node's member from etcd, if it is still there, and erases the machine's data, so that it joins as a
     /// new member. Takes a snapshot first.
     ReplaceMember {
-        /// How long it may take until the machine begins. Joining takes longer.
+        /// Timeout until the machine starts the reset. Does not cover rejoining etcd.
         deadline: Duration,
     },
     /// Reboots the node's machine.
     RebootNode {
-        /// The kind of reboot.
         mode: RebootMode,
-        /// How long the call may take. The machine itself needs longer.
+        /// Timeout of the call. Does not cover the reboot itself.
         deadline: Duration,
     },
 }
 
-/// How a playbook writes an action: its name alone, or its name with a word and a deadline.
+/// The playbook syntax of an action: a bare name, or a name with arguments.
 #[derive(Debug)]
-pub struct Form {
+pub struct ActionSpec {
     /// The public name, in kebab-case.
     pub name: &'static str,
     /// One sentence for the reference.
-    pub meaning: &'static str,
-    /// What follows the name.
-    pub shape: Shape,
+    pub description: &'static str,
+    pub syntax: ActionSyntax,
 }
 
-/// What follows an action's name.
+/// The arguments that follow an action's name.
 #[derive(Debug)]
-pub enum Shape {
-    /// Nothing.
-    Plain(Action),
-    /// A deadline alone.
-    Timed(fn(Duration) -> Action),
-    /// A word and a deadline.
-    With(Detail),
+pub enum ActionSyntax {
+    NoArgs(Action),
+    WithDeadline(fn(Duration) -> Action),
+    WithParameter(ActionParameter),
 }
 
-/// The word that follows an action's name, beside its `deadline`.
+/// The parameter that an action takes in addition to `deadline`.
 #[derive(Debug)]
-pub struct Detail {
-    /// The key of the word.
+pub struct ActionParameter {
+    /// The parameter's key in the playbook.
     pub key: &'static str,
-    /// The allowed words.
-    pub words: &'static [&'static str],
-    /// Makes the action from one of these words and the deadline.
-    pub make: fn(&str, Duration) -> Option<Action>,
+    pub allowed_values: &'static [&'static str],
+    /// Builds the action from one of the allowed values and the deadline.
+    pub build: fn(&str, Duration) -> Option<Action>,
 }
 
 /// Every action that a playbook may contain.
-pub static FORMS: &[Form] = &[
-    Form {
+pub static ACTION_SPECS: &[ActionSpec] = &[
+    ActionSpec {
         name: "collect-evidence",
-        meaning: "saves the machine's services, containers and logs beside the journal, within 10 s; the next step does not wait for it",
-        shape: Shape::Plain(Action::CollectEvidence),
+        description: "saves the machine's services, containers and logs beside the journal, within 10 s; the next step does not wait for it",
+        syntax: ActionSyntax::NoArgs(Action::CollectEvidence),
     },
-    Form {
+    ActionSpec {
         name: "restart-service",
-        meaning: "Talos restarts a service, or starts it if it is stopped",
-        shape: Shape::With(Detail {
+        description: "Talos restarts a service, or starts it if it is stopped",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "service",
-            words: &["kubelet"],
-            make: |word, deadline| Some(Action::RestartService { service: RestartableService::named(word)?, deadline }),
-        }),
-    },
-    Form {
-        name: "start-service",
-        meaning: "Talos starts a service that is stopped; a service that runs is not changed",
-        shape: Shape::With(Detail {
-            key: "service",
-            words: &["kubelet"],
-            make: |word, deadline| Some(Action::StartService { service: RestartableService::named(word)?, deadline }),
-        }),
-    },
-    Form {
-        name: "restart-container",
-        meaning: "Talos stops the container of a static pod, with a grace period of 10 s; the kubelet starts a new one",
-        shape: Shape::With(Detail {
-            key: "container",
-            words: &["kube-apiserver", "kube-vip"],
-            make: |word, deadline| {
-                Some(Action::RestartContainer { container: RestartableContainer::named(word)?, deadline })
+            allowed_values: &["kubelet"],
+            build: |value, deadline| {
+                Some(Action::RestartService { service: RestartableService::from_name(value)?, deadline })
             },
         }),
     },
-    Form {
+    ActionSpec {
+        name: "start-service",
+        description: "Talos starts a service that is stopped; a service that runs is not changed",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
+            key: "service",
+            allowed_values: &["kubelet"],
+            build: |value, deadline| {
+                Some(Action::StartService { service: RestartableService::from_name(value)?, deadline })
+            },
+        }),
+    },
+    ActionSpec {
+        name: "restart-container",
+        description: "Talos stops the container of a static pod, with a grace period of 10 s; the kubelet starts a new one",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
+            key: "container",
+            allowed_values: &["kube-apiserver", "kube-vip"],
+            build: |value, deadline| {
+                Some(Action::RestartContainer { container: RestartableContainer::from_name(value)?, deadline })
+            },
+        }),
+    },
+    ActionSpec {
         name: "reclaim-space",
-        meaning: "saves a snapshot of etcd beside the journal, compacts the history, defragments one member after another, the leader last, and clears the alarm NOSPACE if this freed a fifth of the database; it stops at the first error",
-        shape: Shape::With(Detail {
+        description: "saves a snapshot of etcd beside the journal, compacts the history, defragments one member after another, the leader last, and clears the alarm NOSPACE if this freed a fifth of the database; it stops at the first error",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "store",
-            words: &["etcd"],
-            make: |word, deadline| Some(Action::ReclaimSpace { deadline }).filter(|_| word == "etcd"),
+            allowed_values: &["etcd"],
+            build: |value, deadline| Some(Action::ReclaimSpace { deadline }).filter(|_| value == "etcd"),
         }),
     },
-    Form {
+    ActionSpec {
         name: "move-leader",
-        meaning: "the etcd member that leads hands over to the healthy voter with the newest data; it fails if the member no longer leads",
-        shape: Shape::Timed(|deadline| Action::MoveLeader { to: None, deadline }),
+        description: "the etcd member that leads hands over to the healthy voter with the newest data; it fails if the member no longer leads",
+        syntax: ActionSyntax::WithDeadline(|deadline| Action::MoveLeader { to: None, deadline }),
     },
-    Form {
+    ActionSpec {
         name: "replace-member",
-        meaning: "only on an operator's command: compares the data of all members, saves a snapshot of etcd beside the journal, removes this node's member if it is still listed, and lets Talos erase the machine's partition EPHEMERAL (and ETCD, if there is one) and reboot it, so that the member joins again; it stops at the first error; it needs a Talos credential with the role os:admin",
-        shape: Shape::Timed(|deadline| Action::ReplaceMember { deadline }),
+        description: "only on an operator's command: compares the data of all members, saves a snapshot of etcd beside the journal, removes this node's member if it is still listed, and lets Talos erase the machine's partition EPHEMERAL (and ETCD, if there is one) and reboot it, so that the member joins again; it stops at the first error; it needs a Talos credential with the role os:admin",
+        syntax: ActionSyntax::WithDeadline(|deadline| Action::ReplaceMember { deadline }),
     },
-    Form {
+    ActionSpec {
         name: "reboot-node",
-        meaning: "Talos reboots the machine; defib also checks that the boot time has changed",
-        shape: Shape::With(Detail {
+        description: "Talos reboots the machine; defib also checks that the boot time has changed",
+        syntax: ActionSyntax::WithParameter(ActionParameter {
             key: "mode",
-            words: &["default", "powercycle"],
-            make: |word, deadline| Some(Action::RebootNode { mode: RebootMode::named(word)?, deadline }),
+            allowed_values: &["default", "powercycle"],
+            build: |value, deadline| Some(Action::RebootNode { mode: RebootMode::from_name(value)?, deadline }),
         }),
     },
-    Form {
+    ActionSpec {
         name: "start-vm",
-        meaning: "the hypervisor starts the node's VM",
-        shape: Shape::Timed(|deadline| Action::Vm { deed: VmDeed::Start, at: None, deadline }),
+        description: "the hypervisor starts the node's VM",
+        syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
+            operation: VmOperation::Start,
+            location: None,
+            deadline,
+        }),
     },
-    Form {
+    ActionSpec {
         name: "resume-vm",
-        meaning: "the hypervisor resumes the node's paused VM",
-        shape: Shape::Timed(|deadline| Action::Vm { deed: VmDeed::Resume, at: None, deadline }),
+        description: "the hypervisor resumes the node's paused VM",
+        syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
+            operation: VmOperation::Resume,
+            location: None,
+            deadline,
+        }),
     },
-    Form {
+    ActionSpec {
         name: "reset-vm",
-        meaning: "the hypervisor resets the node's VM, as its reset button would",
-        shape: Shape::Timed(|deadline| Action::Vm { deed: VmDeed::Reset, at: None, deadline }),
+        description: "the hypervisor resets the node's VM, as its reset button would",
+        syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
+            operation: VmOperation::Reset,
+            location: None,
+            deadline,
+        }),
     },
-    Form {
+    ActionSpec {
         name: "prioritise-vm",
-        meaning: "the hypervisor gives the node's VM the CPU share (cpuunits) 1024, and never more, at once and without a restart; the journal keeps the old value, and `defib history` shows the command that restores it",
-        shape: Shape::Timed(|deadline| Action::Vm { deed: VmDeed::Prioritise, at: None, deadline }),
+        description: "the hypervisor gives the node's VM the CPU share (cpuunits) 1024, and never more, at once and without a restart; the journal keeps the old value, and `defib history` shows the command that restores it",
+        syntax: ActionSyntax::WithDeadline(|deadline| Action::Vm {
+            operation: VmOperation::Prioritise,
+            location: None,
+            deadline,
+        }),
     },
 ];
 
-/// The form of an action with this public name.
+/// Looks up an action by its public name.
 #[must_use]
-pub fn form(name: &str) -> Option<&'static Form> {
-    FORMS.iter().find(|form| form.name == name)
+pub fn find_action_spec(name: &str) -> Option<&'static ActionSpec> {
+    ACTION_SPECS.iter().find(|spec| spec.name == name)
 }
 
 /// How Talos reboots a machine.
@@ -204,11 +214,11 @@ pub enum RebootMode {
 }
 
 impl RebootMode {
-    fn named(word: &str) -> Option<RebootMode> {
-        [RebootMode::Default, RebootMode::Powercycle].into_iter().find(|mode| mode.name() == word)
+    fn from_name(value: &str) -> Option<RebootMode> {
+        [RebootMode::Default, RebootMode::Powercycle].into_iter().find(|mode| mode.name() == value)
     }
 
-    /// The word in a playbook.
+    /// Returns the name used in playbooks.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -218,42 +228,40 @@ impl RebootMode {
     }
 }
 
-/// A virtual machine and the host on which it was last seen. If it has moved since, the step does not apply to it.
+/// A VM and the hypervisor host on which it was last seen. The step does not apply if the VM has migrated since.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VmAt {
-    /// The host.
+pub struct VmLocation {
     pub host: String,
-    /// Its number on that host.
+    /// The VM's ID on that host.
     pub id: u64,
 }
 
-/// What a hypervisor can do with a virtual machine.
+/// An operation that the hypervisor performs on a VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VmDeed {
-    /// Starts it.
+pub enum VmOperation {
     Start,
-    /// Resumes it if it is paused.
+    /// Resumes a paused VM.
     Resume,
-    /// Resets it: its etcd member and its API server end at once.
+    /// Hard-resets the VM, which kills its etcd member and API server immediately.
     Reset,
-    /// Gives it the share [`PRIORITY_UNITS`] of the host's processors. It takes effect at once and interrupts nothing.
-    /// Tools that manage the VM's configuration see it as drift.
+    /// Sets the VM's CPU weight to [`PRIORITY_CPU_UNITS`]. Takes effect immediately and interrupts nothing. Tools that
+    /// manage the VM's configuration see it as drift.
     Prioritise,
 }
 
-/// The share of a host's processors (`cpuunits`) that a control-plane VM gets, and never more: the value from incident
-/// A.
-pub const PRIORITY_UNITS: u64 = 1_024;
+/// The CPU weight (`cpuunits`) given to a control-plane VM, and the most that defib ever sets. The value comes from
+/// incident A.
+pub const PRIORITY_CPU_UNITS: u64 = 1_024;
 
-impl VmDeed {
-    /// The action's public name.
+impl VmOperation {
+    /// Returns the action's public name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            VmDeed::Start => "start-vm",
-            VmDeed::Resume => "resume-vm",
-            VmDeed::Reset => "reset-vm",
-            VmDeed::Prioritise => "prioritise-vm",
+            VmOperation::Start => "start-vm",
+            VmOperation::Resume => "resume-vm",
+            VmOperation::Reset => "reset-vm",
+            VmOperation::Prioritise => "prioritise-vm",
         }
     }
 }
@@ -261,19 +269,17 @@ impl VmDeed {
 /// The services that Talos restarts over its API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartableService {
-    /// The kubelet.
     Kubelet,
 }
 
 impl RestartableService {
-    /// All of them.
     pub const ALL: [RestartableService; 1] = [RestartableService::Kubelet];
 
-    fn named(word: &str) -> Option<RestartableService> {
-        RestartableService::ALL.into_iter().find(|service| service.id() == word)
+    fn from_name(value: &str) -> Option<RestartableService> {
+        RestartableService::ALL.into_iter().find(|service| service.id() == value)
     }
 
-    /// Talos's ID of the service.
+    /// Returns the Talos service ID.
     #[must_use]
     pub fn id(self) -> &'static str {
         match self {
@@ -285,18 +291,19 @@ impl RestartableService {
 /// The containers of static pods that a step may restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestartableContainer {
-    /// The API server's.
     KubeApiserver,
-    /// The container that holds the VIP, if Talos does not hold it itself.
+    /// Holds the VIP when Talos does not manage it.
     KubeVip,
 }
 
 impl RestartableContainer {
-    fn named(word: &str) -> Option<RestartableContainer> {
-        [RestartableContainer::KubeApiserver, RestartableContainer::KubeVip].into_iter().find(|one| one.name() == word)
+    fn from_name(value: &str) -> Option<RestartableContainer> {
+        [RestartableContainer::KubeApiserver, RestartableContainer::KubeVip]
+            .into_iter()
+            .find(|container| container.name() == value)
     }
 
-    /// The container's name within its pod.
+    /// Returns the container's name within its pod.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -306,19 +313,18 @@ impl RestartableContainer {
     }
 }
 
-/// How much an action can hurt.
+/// The risk level of an action, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ActionClass {
-    /// Reads only. No limits or guards apply.
+    /// Read-only. No limits or guards apply.
     Harmless,
     /// Affects one service on which no etcd member depends.
     Service,
-    /// Changes etcd's data or its layout on the disk. Each member stops for a moment, one after another.
+    /// Changes etcd's data or its on-disk layout. Each member pauses briefly, one at a time.
     Data,
     /// Interrupts a whole machine and its etcd member.
     Disruptive,
-    /// Interrupts a machine and erases its data. defib never does this by itself, only if an operator names the
-    /// playbook.
+    /// Interrupts a machine and erases its data. Never automatic: an operator must name the playbook.
     Erasing,
 }
 
@@ -327,7 +333,7 @@ impl ActionClass {
     const ALL: [ActionClass; 5] =
         [ActionClass::Harmless, ActionClass::Service, ActionClass::Data, ActionClass::Disruptive, ActionClass::Erasing];
 
-    /// The public name.
+    /// Returns the public name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -339,9 +345,8 @@ impl ActionClass {
         }
     }
 
-    /// The class with this name.
     #[must_use]
-    pub fn named(name: &str) -> Option<ActionClass> {
+    pub fn from_name(name: &str) -> Option<ActionClass> {
         ActionClass::ALL.into_iter().find(|class| class.name() == name)
     }
 }
@@ -352,11 +357,10 @@ impl fmt::Display for ActionClass {
     }
 }
 
-/// The shortest time that defib waits for Talos's answer to a restart.
-pub const HEARD_WITHIN: Duration = Duration::from_secs(120);
+/// The minimum time to wait for Talos to respond to a restart request.
+pub const MIN_RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Action {
-    /// How much the action can hurt.
     #[must_use]
     pub fn class(&self) -> ActionClass {
         match self {
@@ -364,7 +368,7 @@ impl Action {
             Action::RestartService { .. }
             | Action::StartService { .. }
             | Action::RestartContainer { .. }
-            | Action::Vm { deed: VmDeed::Prioritise, .. } => ActionClass::Service,
+            | Action::Vm { operation: VmOperation::Prioritise, .. } => ActionClass::Service,
             Action::ReclaimSpace { .. } | Action::MoveLeader { .. } => ActionClass::Data,
             // Starting or resuming a machine is announced and counted like a reboot.
             Action::Vm { .. } | Action::RebootNode { .. } => ActionClass::Disruptive,
@@ -378,31 +382,32 @@ impl Action {
     pub fn takes_etcd_down(&self) -> bool {
         match self {
             Action::RebootNode { .. } | Action::ReplaceMember { .. } | Action::ReclaimSpace { .. } => true,
-            Action::Vm { deed, .. } => *deed == VmDeed::Reset,
+            Action::Vm { operation, .. } => *operation == VmOperation::Reset,
             _ => false,
         }
     }
 
-    /// The effect in a sentence, for somebody who must decide whether to prevent it. `None` if the name says it.
+    /// Describes the effect for an operator who must decide whether to veto the action. `None` if the name is
+    /// self-explanatory.
     #[must_use]
-    pub fn effect(&self) -> Option<&'static str> {
+    pub fn effect_description(&self) -> Option<&'static str> {
         match self {
-            Action::Vm { deed: VmDeed::Reset, .. } => {
+            Action::Vm { operation: VmOperation::Reset, .. } => {
                 Some("It restarts the VM like its reset button, and erases nothing.")
             }
-            Action::Vm { deed: VmDeed::Start, .. } => Some("It starts the VM."),
-            Action::Vm { deed: VmDeed::Resume, .. } => Some("It resumes the VM."),
+            Action::Vm { operation: VmOperation::Start, .. } => Some("It starts the VM."),
+            Action::Vm { operation: VmOperation::Resume, .. } => Some("It resumes the VM."),
             Action::RebootNode { .. } => Some("It reboots the node."),
             _ => None,
         }
     }
 
-    /// Whether the machine reboots. Then its boot time is checked, too.
+    /// Whether the action boots the machine. If so, verification also checks the boot time.
     #[must_use]
-    pub fn boots(&self) -> bool {
+    pub fn boots_machine(&self) -> bool {
         match self {
             Action::RebootNode { .. } | Action::ReplaceMember { .. } => true,
-            Action::Vm { deed, .. } => matches!(deed, VmDeed::Start | VmDeed::Reset),
+            Action::Vm { operation, .. } => matches!(operation, VmOperation::Start | VmOperation::Reset),
             _ => false,
         }
     }
@@ -410,16 +415,18 @@ impl Action {
     /// Whether the action stops the node's API server.
     #[must_use]
     pub fn takes_apiserver_down(&self) -> bool {
-        let container = RestartableContainer::KubeApiserver;
+        let apiserver = RestartableContainer::KubeApiserver;
         match self {
-            Action::RebootNode { .. } | Action::ReplaceMember { .. } | Action::Vm { deed: VmDeed::Reset, .. } => true,
-            Action::RestartContainer { container: one, .. } => *one == container,
+            Action::RebootNode { .. }
+            | Action::ReplaceMember { .. }
+            | Action::Vm { operation: VmOperation::Reset, .. } => true,
+            Action::RestartContainer { container, .. } => *container == apiserver,
             _ => false,
         }
     }
 
-    /// Whether the node gives up the VIP, if it holds the VIP. Talos's own VIP goes with the kubelet. kube-vip's VIP
-    /// goes with its container, and with the API server through which it renews its lease.
+    /// Whether the node releases the VIP if it holds it. The Talos VIP is released when the kubelet stops. The kube-vip
+    /// VIP is released when its container stops, or the API server through which it renews its lease.
     #[must_use]
     pub fn takes_vip_down(&self) -> bool {
         match self {
@@ -427,7 +434,7 @@ impl Action {
             | Action::StartService { .. }
             | Action::ReclaimSpace { .. }
             | Action::MoveLeader { .. } => false,
-            Action::Vm { deed, .. } => *deed == VmDeed::Reset,
+            Action::Vm { operation, .. } => *operation == VmOperation::Reset,
             Action::RestartService { .. }
             | Action::RestartContainer { .. }
             | Action::ReplaceMember { .. }
@@ -435,7 +442,6 @@ impl Action {
         }
     }
 
-    /// How long the action may take.
     #[must_use]
     pub fn deadline(&self) -> Duration {
         match self {
@@ -451,20 +457,20 @@ impl Action {
         }
     }
 
-    /// How long defib waits for the end of the action. Talos completes a restart only while the caller waits, so defib
-    /// waits at least [`HEARD_WITHIN`].
+    /// Returns how long to wait for the action to finish. Talos completes a restart only while the caller waits, so
+    /// restarts get at least [`MIN_RESTART_TIMEOUT`].
     #[must_use]
-    pub fn heard_within(&self) -> Duration {
+    pub fn response_timeout(&self) -> Duration {
         match self {
-            Action::RestartService { .. } | Action::RestartContainer { .. } => self.deadline().max(HEARD_WITHIN),
+            Action::RestartService { .. } | Action::RestartContainer { .. } => self.deadline().max(MIN_RESTART_TIMEOUT),
             _ => self.deadline(),
         }
     }
 
-    /// The shortest time from the end of the action until its effect can be expected. A shorter verification always
-    /// fails.
+    /// Returns the minimum time from the end of the action until its effect can be expected. A shorter verification
+    /// always fails.
     #[must_use]
-    pub fn settles_within(&self) -> Duration {
+    pub fn settle_time(&self) -> Duration {
         match self {
             Action::CollectEvidence => Duration::ZERO,
             // Measured on real components: 3.7 s, and up to 35 s if the runtime's network is not ready.
@@ -476,9 +482,9 @@ impl Action {
             Action::ReclaimSpace { .. } => Duration::from_secs(5),
             // Old latencies stay in the metrics window for a minute.
             Action::MoveLeader { .. } => Duration::from_secs(60),
-            // The next two answers of the hypervisor.
-            Action::Vm { deed: VmDeed::Prioritise, .. } => Duration::from_secs(15),
-            Action::Vm { deed: VmDeed::Resume, .. } => Duration::from_secs(35),
+            // Covers the next two hypervisor probes.
+            Action::Vm { operation: VmOperation::Prioritise, .. } => Duration::from_secs(15),
+            Action::Vm { operation: VmOperation::Resume, .. } => Duration::from_secs(35),
             Action::Vm { .. } => Duration::from_secs(3 * 60),
             // As for a reboot. Also, the new member copies all data from another member before it votes.
             Action::ReplaceMember { .. } => Duration::from_secs(5 * 60),
@@ -488,7 +494,7 @@ impl Action {
     }
 }
 
-/// The stable name of the action and of what it acts on. The journal keeps it, and limits count by it.
+/// Formats the stable name of the action and its object. The journal stores this name, and limits are counted by it.
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -500,7 +506,7 @@ impl fmt::Display for Action {
             Action::MoveLeader { to: None, .. } => f.write_str("move-leader"),
             Action::MoveLeader { to: Some(to), .. } => write!(f, "move-leader to {to}"),
             Action::ReplaceMember { .. } => f.write_str("replace-member"),
-            Action::Vm { deed, .. } => f.write_str(deed.name()),
+            Action::Vm { operation, .. } => f.write_str(operation.name()),
             Action::RebootNode { mode, .. } => write!(f, "reboot-node {}", mode.name()),
         }
     }

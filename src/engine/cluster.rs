@@ -1,210 +1,212 @@
-//! The state machine of one cluster: observations come in; findings, incidents and one run at a time come out.
+//! The state machine of one cluster. Consumes observations and produces findings, incidents and at most one run at a
+//! time.
 //!
-//! At every poll defib judges everything again from all that it knows. Between polls it keeps the latches, the
-//! identities of the incidents, the run under way, operators' commands, and the ledger. Events only update what is
-//! known; [`Cluster::poll`] decides: `commands` takes commands, `diagnose` finds what is wrong, `decide` judges and
-//! chooses, `recover` moves a run.
+//! Each poll re-evaluates everything from the stored observations. Only the debouncers, incident IDs, the current run,
+//! operator commands and the ledger persist between polls. Events only update state; [`ClusterEngine::poll`] makes the
+//! decisions: `commands` applies commands, `diagnose` evaluates the rules, `decide` evaluates and chooses playbooks,
+//! and `recover` advances the current run.
 
-mod aftermath;
+mod blocker_log;
 mod breaker;
 pub(crate) mod burst;
 mod commands;
 mod decide;
 mod diagnose;
 mod escalation;
-mod figures;
-mod holds;
-mod news;
+mod node_metrics;
 mod outage;
 mod outbox;
+mod post_run;
 mod propose;
+mod reconfigure;
 mod recover;
-mod relapse;
+mod recurrence;
 mod router;
 mod run;
-mod settle;
+mod significance;
 mod tracked;
 mod verify;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use breaker::Breaker;
-use burst::{Allowance, Bursts};
-use commands::Desk;
-use decide::Judged;
-use escalation::Escalations;
-use holds::Holds;
+use blocker_log::BlockerLog;
+use breaker::CircuitBreaker;
+use burst::{BurstScheduler, ProbeRateLimiter};
+use commands::CommandQueue;
+use decide::PlaybookEvaluation;
+use escalation::EscalationTracker;
 use outage::OutageTracker;
-use outbox::Outbox;
-use propose::Proposals;
-use relapse::Cures;
-use router::Router;
-use run::{Phase, Run};
-use tracked::{Tracked, Tracks};
+use outbox::JournalOutbox;
+use propose::ProposalState;
+use recurrence::RecentRepairs;
+use router::RouteSelector;
+use run::{ActiveRun, RunPhase};
+use tracked::{FindingTable, TrackedFinding};
 
 use crate::action::{Action, ActionClass};
-use crate::check::Guards;
+use crate::blocker::UnblockCondition;
+use crate::check::GuardSet;
+use crate::debounce::DebounceTiming;
 use crate::diagnosis::observer::isolated;
-use crate::diagnosis::{self, Rule, Tag};
-use crate::event::{Event, Ready};
-use crate::finding::{FindingKey, Layer};
-use crate::harm::Harm;
-use crate::hold::Lift;
-use crate::incident::{Incidents, Open};
-use crate::latch::Timing;
-use crate::ledger::{Kept, Ledger, LimitUse};
-use crate::observation::{ClusterId, Observation, ProbeKind, Target};
-use crate::pause::Pause;
+use crate::diagnosis::{self, DiagnosisRule, RuleTag};
+use crate::event::{EngineEvent, PollOutput};
+use crate::finding::{FindingKey, StackLayer};
+use crate::incident::{FindingGraph, IncidentTracker};
+use crate::ledger::{ActionLedger, LimitUsage, TimestampedRow};
+use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
+use crate::pause::ClusterPause;
 use crate::playbook::Playbook;
-use crate::record::{Batch, IncidentState, Left, Record, RunEnd, StepId};
+use crate::record::{IncidentState, JournalBatch, JournalRecord, RunOutcome, StepId, UnresolvedFindings};
+use crate::regression::Regression;
 use crate::restoration;
-use crate::route::Route;
+use crate::route::ApiRoute;
 use crate::saved::OpenIncident;
-use crate::settings::{ClusterSettings, Mode};
-use crate::status::{self, Status};
-use crate::time::{Now, Tick};
-use crate::view::{Elsewhere, View};
-use crate::world::World;
+use crate::settings::{ClusterSettings, OperatingMode};
+use crate::status::{self, ClusterStatus};
+use crate::store::ObservationStore;
+use crate::time::{ClockReading, MonotonicTime};
+use crate::view::{ClusterView, FleetContext};
 
-/// A cluster is judged at least this often, so that defib notices when answers get too old.
-const PACE: std::time::Duration = std::time::Duration::from_secs(1);
+/// The maximum time between polls, so that stale observations are noticed.
+const MAX_POLL_INTERVAL: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// If an incident's findings have been unknown for this long, defib cannot say whether the incident is over.
+/// An incident is unverifiable once its findings have been unknown for this long.
 const UNVERIFIABLE_AFTER: std::time::Duration = std::time::Duration::from_secs(15 * 60);
 
-pub(crate) struct Cluster {
+pub(crate) struct ClusterEngine {
     id: ClusterId,
     settings: ClusterSettings,
-    policy: Policy,
-    sight: Sight,
-    tracked: Tracks,
-    incidents: Incidents,
-    runs: Runs,
-    past: Past,
-    desk: Desk,
-    router: Router,
-    outbox: Outbox,
-    pace: Pace,
+    policy: ActionPolicy,
+    observed: ObservedState,
+    tracked: FindingTable,
+    incidents: IncidentTracker,
+    runs: RunState,
+    history: PastRunState,
+    commands: CommandQueue,
+    router: RouteSelector,
+    outbox: JournalOutbox,
+    schedule: PollSchedule,
     outages: OutageTracker,
-    status: Status,
+    status: ClusterStatus,
 }
 
-/// What defib may do, in all clusters alike.
-struct Policy {
-    mode: Mode,
-    /// This is a single look: nothing waits, and nothing is done.
-    seen_once: bool,
-    guards: Guards,
+/// What defib may do. The same for all clusters.
+struct ActionPolicy {
+    mode: OperatingMode,
+    /// One-shot mode: no debouncing and no actions.
+    one_shot: bool,
+    guards: GuardSet,
     playbooks: Arc<[Arc<Playbook>]>,
 }
 
-/// What defib has seen, and what it asks ahead of the probes' intervals.
+/// The observations so far, and the probes requested ahead of their interval.
 #[derive(Default)]
-struct Sight {
-    world: World,
-    /// Answers to earlier probes are about machines that the cluster no longer has.
-    since: Tick,
-    bursts: Bursts,
-    /// For each probe that was asked for a playbook: when the answer that was known then was seen.
-    hurried: BTreeMap<(Target, ProbeKind), Tick>,
+struct ObservedState {
+    store: ObservationStore,
+    /// Results of probes sent before this time are ignored: they describe machines that the cluster no longer has.
+    valid_since: MonotonicTime,
+    bursts: BurstScheduler,
+    /// For each probe expedited for a playbook, the time of the observation that it is meant to replace.
+    expedited: BTreeMap<(ProbeTarget, ProbeKind), MonotonicTime>,
 }
 
-/// The run under way, and those that wait.
+/// The current run, and the runs that are blocked or proposed.
 #[derive(Default)]
-struct Runs {
-    current: Option<Run>,
+struct RunState {
+    current: Option<ActiveRun>,
     /// The number of the newest run.
-    last: u64,
-    /// Actions that were handed out and have not ended, with their names.
+    last_number: u64,
+    /// The names of the dispatched actions that have not finished.
     in_flight: BTreeMap<StepId, String>,
-    choose_after: Tick,
-    holds: Holds,
-    proposals: Proposals,
+    choose_after: MonotonicTime,
+    blocker_log: BlockerLog,
+    proposals: ProposalState,
 }
 
-/// What earlier runs did, as far as it limits the next one.
-struct Past {
-    ledger: Ledger,
-    breaker: Breaker,
-    escalations: Escalations,
-    cures: Cures,
-    /// When `vip-on-sick-node` opened, if a run helped since and left it open. It is the same outage, so the next
-    /// holder's repair does not wait again.
-    sick_vip_since: Option<Tick>,
+/// The effects of earlier runs that restrict the next one.
+struct PastRunState {
+    ledger: ActionLedger,
+    breaker: CircuitBreaker,
+    escalations: EscalationTracker,
+    recent_repairs: RecentRepairs,
+    /// When `vip-on-sick-node` opened, if a run has helped since but left it open. It is the same outage, so the repair
+    /// of the next holder does not wait again.
+    unhealthy_vip_since: Option<MonotonicTime>,
 }
 
-/// When the cluster is judged again.
+/// Determines when the cluster is polled next.
 #[derive(Default)]
-struct Pace {
-    /// Something has happened since the last poll.
+struct PollSchedule {
+    /// An event has arrived since the last poll.
     dirty: bool,
-    /// No outage is about to open and nothing is under way: an observation without news waits for the next regular
+    /// No outage is pending and nothing is in progress, so an insignificant observation waits for the next regular
     /// poll.
     quiet: bool,
-    wake_at: Tick,
+    wake_at: MonotonicTime,
 }
 
-/// One poll: what it judges by beside the cluster itself, and what it hands out.
-struct Poll {
-    /// Both clocks.
-    now: Now,
-    /// What the network check addresses and the other clusters show about defib itself.
-    elsewhere: Elsewhere,
-    /// What the journal must record.
-    batch: Batch,
-    /// What is to be done.
-    ready: Ready,
+/// The external inputs and the accumulated outputs of one poll.
+struct PollContext {
+    now: ClockReading,
+    /// What the network checks and the other clusters show about defib itself.
+    elsewhere: FleetContext,
+    /// The records to write to the journal.
+    batch: JournalBatch,
+    /// The probes, steps and replies for the caller to carry out.
+    output: PollOutput,
 }
 
-/// What `restore` needs to make a cluster.
-pub(crate) struct Seed {
+/// The restored state from which `restore` builds a cluster engine.
+pub(crate) struct ClusterSeed {
     pub(crate) id: ClusterId,
     pub(crate) settings: ClusterSettings,
-    pub(crate) mode: Mode,
-    pub(crate) seen_once: bool,
-    pub(crate) guards: Guards,
+    pub(crate) mode: OperatingMode,
+    pub(crate) one_shot: bool,
+    pub(crate) guards: GuardSet,
     pub(crate) playbooks: Arc<[Arc<Playbook>]>,
-    pub(crate) ledger: Ledger,
+    pub(crate) ledger: ActionLedger,
     pub(crate) last_incident: u64,
     pub(crate) incidents: Vec<OpenIncident>,
-    pub(crate) left: Vec<Left>,
-    pub(crate) harm: Option<Harm>,
+    pub(crate) unresolved: Vec<UnresolvedFindings>,
+    pub(crate) harm: Option<Regression>,
     pub(crate) last_run: u64,
-    pub(crate) pause: Option<Kept<Pause>>,
-    pub(crate) route: Route,
-    pub(crate) now: Now,
+    pub(crate) pause: Option<TimestampedRow<ClusterPause>>,
+    pub(crate) route: ApiRoute,
+    pub(crate) now: ClockReading,
 }
 
-impl Cluster {
-    pub(crate) fn new(seed: Seed) -> Cluster {
-        let tracked = settle::findings(&seed.settings).into_iter().map(|(key, rule)| (key, Tracked::new(rule)));
-        Cluster {
-            tracked: Tracks::new(tracked.collect()),
-            router: Router::restored(&seed.route, &seed.settings.nodes),
+impl ClusterEngine {
+    pub(crate) fn new(seed: ClusterSeed) -> ClusterEngine {
+        let tracked = reconfigure::possible_findings(&seed.settings)
+            .into_iter()
+            .map(|(key, rule)| (key, TrackedFinding::new(rule)));
+        ClusterEngine {
+            tracked: FindingTable::new(tracked.collect()),
+            router: RouteSelector::restored(&seed.route, &seed.settings.nodes),
             id: seed.id,
             settings: seed.settings,
-            policy: Policy {
+            policy: ActionPolicy {
                 mode: seed.mode,
-                seen_once: seed.seen_once,
+                one_shot: seed.one_shot,
                 guards: seed.guards,
                 playbooks: seed.playbooks,
             },
-            sight: Sight::default(),
-            incidents: Incidents::restored(seed.last_incident, seed.incidents),
-            runs: Runs { last: seed.last_run, ..Runs::default() },
-            past: Past {
+            observed: ObservedState::default(),
+            incidents: IncidentTracker::restore(seed.last_incident, seed.incidents),
+            runs: RunState { last_number: seed.last_run, ..RunState::default() },
+            history: PastRunState {
                 ledger: seed.ledger,
-                breaker: Breaker::restored(seed.harm),
-                escalations: Escalations::restored(seed.left),
-                cures: Cures::default(),
-                sick_vip_since: None,
+                breaker: CircuitBreaker::restored(seed.harm),
+                escalations: EscalationTracker::restored(seed.unresolved),
+                recent_repairs: RecentRepairs::default(),
+                unhealthy_vip_since: None,
             },
-            desk: Desk::open(seed.pause.as_ref(), seed.now),
-            outbox: Outbox::default(),
-            pace: Pace { dirty: true, ..Pace::default() },
+            commands: CommandQueue::restored(seed.pause.as_ref(), seed.now),
+            outbox: JournalOutbox::default(),
+            schedule: PollSchedule { dirty: true, ..PollSchedule::default() },
             outages: OutageTracker::default(),
-            status: Status::default(),
+            status: ClusterStatus::default(),
         }
     }
 
@@ -212,290 +214,332 @@ impl Cluster {
         &self.id
     }
 
-    pub(crate) fn status(&self) -> &Status {
+    pub(crate) fn status(&self) -> &ClusterStatus {
         &self.status
     }
 
-    pub(crate) fn wake_at(&self) -> Tick {
-        if self.pace.dirty { Tick(0) } else { self.pace.wake_at }
+    pub(crate) fn wake_at(&self) -> MonotonicTime {
+        if self.schedule.dirty { MonotonicTime(0) } else { self.schedule.wake_at }
     }
 
-    /// Something just failed here, and defib asks everything around it.
-    pub(crate) fn looks_around(&self) -> bool {
-        self.sight.bursts.wide()
+    /// Whether a probe just failed here and a wide burst is active.
+    pub(crate) fn has_wide_burst(&self) -> bool {
+        self.observed.bursts.has_wide()
     }
 
-    pub(crate) fn handle(&mut self, event: Event, now: Now) {
-        let dirty = std::mem::replace(&mut self.pace.dirty, true);
+    pub(crate) fn handle(&mut self, event: EngineEvent, now: ClockReading) {
+        let dirty = std::mem::replace(&mut self.schedule.dirty, true);
         match event {
-            Event::Observed(observation) => self.pace.dirty = self.see(observation, now) || dirty,
-            Event::Stored { batch, result, .. } => self.stored(batch, result, now),
-            Event::Ended { step, outcome, .. } => self.ended(step, outcome, now),
-            // A connection that ended by itself is no observation. The next probe is.
-            Event::Suspected { target, kind } => self.sight.bursts.suspected(target, kind, now.mono),
-            Event::Observer(health) => {
+            EngineEvent::Observed(observation) => self.schedule.dirty = self.observe(observation, now) || dirty,
+            EngineEvent::BatchStored { batch, result, .. } => self.on_batch_stored(batch, result, now),
+            EngineEvent::StepEnded { step, outcome, .. } => self.on_step_ended(step, outcome, now),
+            // A dropped connection is not an observation; it only triggers a probe.
+            EngineEvent::ConnectionLost { target, kind } => self.observed.bursts.on_suspicion(target, kind, now.mono),
+            EngineEvent::ObserverHealth(health) => {
                 if health.pause_file.is_some() {
-                    self.past.ledger.paused();
+                    self.history.ledger.record_pause();
                 }
-                self.desk.heard_file(health.pause_file, now);
+                self.commands.update_pause_file(health.pause_file, now);
             }
-            Event::Asked(command) => self.desk.ask(command),
+            EngineEvent::CommandReceived(command) => self.commands.enqueue(command),
         }
     }
 
-    /// Takes an observation; true if the cluster must be judged at once.
-    fn see(&mut self, observation: Observation, now: Now) -> bool {
-        if observation.sent < self.sight.since {
+    /// Stores an observation. Returns whether the cluster must be polled immediately.
+    fn observe(&mut self, observation: Observation, now: ClockReading) -> bool {
+        if observation.sent_at < self.observed.valid_since {
             return false;
         }
-        let before = self.sight.world.latest(&observation.target, observation.kind);
-        let news = news::is_news(before, &observation);
-        if before.is_none_or(|before| before.sent <= observation.sent) {
-            self.sight.bursts.seen(&observation, before, now.mono);
+        let previous = self.observed.store.latest(&observation.target, observation.kind);
+        let significant = significance::is_significant(previous, &observation);
+        if previous.is_none_or(|previous| previous.sent_at <= observation.sent_at) {
+            self.observed.bursts.on_observation(&observation, previous, now.mono);
         }
-        self.sight.world.own_clock.see(now);
-        self.sight.world.fold(observation);
-        news || !self.pace.quiet
+        self.observed.store.own_clock.observe(now);
+        self.observed.store.observe(observation);
+        significant || !self.schedule.quiet
     }
 
-    fn stored(&mut self, batch: u64, result: Result<(), String>, now: Now) {
-        self.desk.stored(batch, &result);
+    fn on_batch_stored(&mut self, batch: u64, result: Result<(), String>, now: ClockReading) {
+        self.commands.on_batch_stored(batch, &result);
         if result.is_err() {
-            self.forget_unwritten();
+            self.withdraw_unsaved_run();
         }
-        self.outbox.stored(batch, result.is_ok(), self.past.breaker.harm(), now.mono);
-        let Some(run) =
-            self.runs.current.as_mut().filter(|run| matches!(run.phase, Phase::Reserving { batch: b } if b == batch))
+        self.outbox.on_batch_stored(batch, result.is_ok(), self.history.breaker.harm(), now.mono);
+        let Some(run) = self
+            .runs
+            .current
+            .as_mut()
+            .filter(|run| matches!(run.phase, RunPhase::Reserving { batch: b } if b == batch))
         else {
             return;
         };
         match result {
-            Ok(()) => run.phase = Phase::Durable,
-            Err(why) => {
-                let text = format!("nothing was started: the journal refused the reservation: {why}");
-                self.outbox.records.push(Record::Run {
+            Ok(()) => run.phase = RunPhase::Durable,
+            Err(reason) => {
+                let text = format!("nothing was started: the journal refused the reservation: {reason}");
+                self.outbox.records.push(JournalRecord::Run {
                     run: run.id.clone(),
-                    state: RunEnd::Withdrawn,
+                    state: RunOutcome::Withdrawn,
                     text,
-                    left: None,
+                    unresolved: None,
                 });
                 self.runs.current = None;
             }
         }
     }
 
-    /// If an operator's command was not saved, the answer was that nothing had begun. So nothing may begin.
-    fn forget_unwritten(&mut self) {
-        if let Some(run) = self.runs.current.take_if(|run| run.person.is_some() && !run.is_reserved()) {
+    /// Withdraws an operator's run whose command was not saved, because the reply said that nothing was started.
+    fn withdraw_unsaved_run(&mut self) {
+        if let Some(run) = self.runs.current.take_if(|run| run.operator.is_some() && !run.is_reserved()) {
             let text = "nothing was reserved or started: the journal did not take the command".to_owned();
-            self.outbox.records.push(Record::Run { run: run.id, state: RunEnd::Withdrawn, text, left: None });
+            self.outbox.records.push(JournalRecord::Run {
+                run: run.id,
+                state: RunOutcome::Withdrawn,
+                text,
+                unresolved: None,
+            });
         }
     }
 
-    /// Judges everything again, if anything happened or the time has come.
-    pub(crate) fn poll(&mut self, now: Now, elsewhere: Elsewhere, allowance: &mut Allowance) -> Option<Ready> {
-        if !self.pace.dirty && now.mono < self.pace.wake_at {
+    /// Re-evaluates the cluster if an event has arrived or the wake-up time has passed.
+    pub(crate) fn poll(
+        &mut self,
+        now: ClockReading,
+        elsewhere: FleetContext,
+        rate_limiter: &mut ProbeRateLimiter,
+    ) -> Option<PollOutput> {
+        if !self.schedule.dirty && now.mono < self.schedule.wake_at {
             return None;
         }
-        self.pace.dirty = false;
-        if self.outbox.gives_up(now.mono) {
-            self.desk.give_up_waiting();
-            self.forget_unwritten();
+        self.schedule.dirty = false;
+        if self.outbox.check_timeout(now.mono) {
+            self.commands.fail_deferred_replies();
+            self.withdraw_unsaved_run();
         }
-        let batch = self.outbox.begin(self.id.clone(), self.past.ledger.stamp(now));
-        let ready = Ready { cluster: self.id.clone(), ..Ready::default() };
-        let mut poll = Poll { now, elsewhere, batch, ready };
-        let wishes = self.take_orders(&mut poll);
+        let batch = self.outbox.begin_batch(self.id.clone(), self.history.ledger.timestamp(now));
+        let output = PollOutput { cluster: self.id.clone(), ..PollOutput::default() };
+        let mut poll = PollContext { now, elsewhere, batch, output };
+        let recovery_commands = self.apply_commands(&mut poll);
         self.diagnose(&mut poll);
-        let found = self.gather(&poll);
-        self.look_back(&mut poll);
-        let open = |key: &FindingKey| self.tracked.get(key).is_some_and(|one| one.latch.open_since().is_some());
-        self.past.escalations.keep_open(open, |key| self.tracked.get(key).is_some_and(Tracked::may_last));
-        let judged = self.judge(&poll);
-        self.note_holds(&judged, &mut poll);
+        let open_findings = self.collect_open_findings(&poll);
+        self.review_past_runs(&mut poll);
+        let is_open =
+            |key: &FindingKey| self.tracked.get(key).is_some_and(|tracked| tracked.debouncer.open_since().is_some());
+        self.history
+            .escalations
+            .retain_open(is_open, |key| self.tracked.get(key).is_some_and(TrackedFinding::may_be_active));
+        let evaluations = self.evaluate_playbooks(&poll);
+        self.record_blockers(&evaluations, &mut poll);
         if self.runs.current.is_some() {
-            self.advance(&judged, &mut poll);
-            // These judgements were made beside a run, so everything is judged again before the next run is chosen.
-            self.pace.dirty = self.runs.current.is_none();
+            self.advance_run(&evaluations, &mut poll);
+            // These evaluations were made while a run was active, so poll again before choosing the next run.
+            self.schedule.dirty = self.runs.current.is_none();
         } else {
-            self.choose(&judged, &mut poll);
+            self.choose_run(&evaluations, &mut poll);
         }
-        self.take_wishes(wishes, &mut poll);
-        self.write_incidents(&found, &judged, &mut poll);
-        self.find_the_way(&mut poll);
-        let fault = self.status.findings.iter().filter(|one| one.class.hurts()).map(|one| one.since).min();
-        self.sight.world.changes.write(&mut poll.batch.records, fault, now);
-        let lifts = judged.iter().flat_map(|one| &one.judgement.holds).filter_map(|hold| match hold.lifts {
-            Lift::At(tick) => Some(tick),
-            _ => None,
-        });
-        let lifts = lifts.filter(|&tick| tick > now.mono).min();
-        let mut status = self.describe(&found, judged, &poll);
+        self.handle_recovery_commands(recovery_commands, &mut poll);
+        self.write_incidents(&open_findings, &evaluations, &mut poll);
+        self.update_route(&mut poll);
+        let fault_since =
+            self.status.findings.iter().filter(|finding| finding.class.is_failure()).map(|finding| finding.since).min();
+        self.observed.store.changes.flush(&mut poll.batch.records, fault_since, now);
+        let unblock_at =
+            evaluations.iter().flat_map(|evaluation| &evaluation.check_results.blockers).filter_map(|blocker| {
+                match blocker.unblock_condition {
+                    UnblockCondition::At(tick) => Some(tick),
+                    _ => None,
+                }
+            });
+        let unblock_at = unblock_at.filter(|&tick| tick > now.mono).min();
+        let mut status = self.build_status(&open_findings, evaluations, &poll);
         status.outage = self.outages.update(&status);
-        let Poll { batch, mut ready, .. } = poll;
-        self.answer(&mut ready);
-        if !self.policy.seen_once {
-            ready.probes.extend(self.sight.bursts.ask(
+        let PollContext { batch, mut output, .. } = poll;
+        self.flush_replies(&mut output);
+        if !self.policy.one_shot {
+            output.probes.extend(self.observed.bursts.due_probes(
                 &self.id,
-                &self.sight.world,
+                &self.observed.store,
                 &self.settings,
-                allowance,
+                rate_limiter,
                 now.mono,
             ));
-            ready.probes.extend(self.sight.bursts.ask_renewed(&self.sight.world, now));
+            output.probes.extend(self.observed.bursts.due_renewal_probes(&self.observed.store, now));
         }
-        // Time alone is no change.
+        // A different timestamp alone is not a status change.
         self.status.now = status.now;
-        ready.status_changed = status != self.status;
+        output.status_changed = status != self.status;
         self.status = status;
-        ready.batch = self.outbox.send(batch, now.mono);
-        self.pace.quiet &=
-            self.runs.current.is_none() && self.sight.bursts.wake_at().is_none() && !self.policy.seen_once;
-        let latches = self.tracked.values().filter_map(|tracked| tracked.latch.wake_at(self.timing(tracked.rule)));
-        let wakes = latches.chain(self.sight.bursts.wake_at()).chain(self.incidents.wake_at());
-        let wakes = wakes.filter(|&tick| tick > now.mono).chain(lifts);
-        self.pace.wake_at = wakes.fold(now.mono + PACE, Tick::min);
-        Some(ready)
+        output.batch = self.outbox.send(batch, now.mono);
+        self.schedule.quiet &=
+            self.runs.current.is_none() && self.observed.bursts.wake_at().is_none() && !self.policy.one_shot;
+        let debounce_deadlines =
+            self.tracked.values().filter_map(|tracked| tracked.debouncer.wake_at(self.timing(tracked.rule)));
+        let wake_times = debounce_deadlines.chain(self.observed.bursts.wake_at()).chain(self.incidents.wake_at());
+        let wake_times = wake_times.filter(|&tick| tick > now.mono).chain(unblock_at);
+        self.schedule.wake_at = wake_times.fold(now.mono + MAX_POLL_INTERVAL, MonotonicTime::min);
+        Some(output)
     }
 
-    fn timing(&self, rule: &Rule) -> Timing {
-        if self.policy.seen_once { Timing::ms(0, 0) } else { self.settings.thresholds.timing(rule.name, rule.timing) }
+    fn timing(&self, rule: &DiagnosisRule) -> DebounceTiming {
+        if self.policy.one_shot {
+            DebounceTiming::from_millis(0, 0)
+        } else {
+            self.settings.thresholds.timing(rule.name, rule.timing)
+        }
     }
 
-    fn view(&self, poll: &Poll) -> View<'_> {
-        View {
+    fn view(&self, poll: &PollContext) -> ClusterView<'_> {
+        ClusterView {
             cluster: &self.id,
             settings: &self.settings,
-            world: &self.sight.world,
-            ledger: &self.past.ledger,
-            elsewhere: poll.elsewhere,
+            store: &self.observed.store,
+            ledger: &self.history.ledger,
+            fleet: poll.elsewhere,
             now: poll.now.mono,
             wall: poll.now.wall,
-            seen_once: self.policy.seen_once,
-            ages: self.policy.guards.wants_fresh(),
-            hearsay: None,
+            one_shot: self.policy.one_shot,
+            enforce_freshness: self.policy.guards.requires_fresh_data(),
+            unverified_log: None,
         }
     }
 
-    fn write_incidents(&mut self, open: &Open, judged: &[Judged], poll: &mut Poll) {
+    fn write_incidents(&mut self, open: &FindingGraph, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
         let now = poll.now;
-        let waits = |one: &&Judged| one.judgement.holds.iter().any(|hold| hold.lifts == Lift::Ack);
-        let exhausted: BTreeSet<_> = judged.iter().filter(waits).map(Judged::key).collect();
+        let needs_ack = |evaluation: &&PlaybookEvaluation| {
+            evaluation.check_results.blockers.iter().any(|blocker| blocker.unblock_condition == UnblockCondition::Ack)
+        };
+        let exhausted: BTreeSet<_> =
+            evaluations.iter().filter(needs_ack).map(PlaybookEvaluation::finding_key).collect();
         let tracked = &self.tracked;
-        let unverifiable =
-            |key: &FindingKey| tracked.get(key).is_some_and(|one| one.unknown_for(now.mono) >= UNVERIFIABLE_AFTER);
+        let unverifiable = |key: &FindingKey| {
+            tracked.get(key).is_some_and(|finding| finding.unknown_for(now.mono) >= UNVERIFIABLE_AFTER)
+        };
         let run = self.runs.current.as_ref();
-        // A run belongs to the incident that has the finding of the run's node. After that finding has closed, the run
-        // belongs to the incident that it was begun for.
-        let is_for = |run: &Run, id: &str, findings: &BTreeSet<FindingKey>| {
-            let key = run.patient_key();
+        // A run belongs to the incident that contains the finding of the run's node. Once that finding has closed, it
+        // belongs to the incident that it was started for.
+        let belongs_to = |run: &ActiveRun, id: &str, findings: &BTreeSet<FindingKey>| {
+            let key = run.trigger_key();
             if open.contains_key(&key) { findings.contains(&key) } else { run.incident.as_deref() == Some(id) }
         };
         let state = |id: &str, findings: &BTreeSet<FindingKey>| match run {
-            Some(run) if is_for(run, id, findings) => match run.phase {
-                Phase::Announced { .. } | Phase::Preflight { .. } => IncidentState::Open,
-                Phase::Verifying { .. } => IncidentState::Verifying,
+            Some(run) if belongs_to(run, id, findings) => match run.phase {
+                RunPhase::Announced { .. } | RunPhase::Preflight { .. } => IncidentState::Open,
+                RunPhase::Verifying { .. } => IncidentState::Verifying,
                 _ => IncidentState::Recovering,
             },
             _ if findings.iter().any(|key| exhausted.contains(key)) => IncidentState::Exhausted,
             _ if !findings.is_empty() && findings.iter().all(unverifiable) => IncidentState::Unverifiable,
             _ => IncidentState::Open,
         };
-        let may_last = |key: &FindingKey| tracked.get(key).is_some_and(Tracked::may_last);
-        poll.batch.records.extend(self.incidents.write(now.mono, self.policy.seen_once, state, may_last));
+        let may_last = |key: &FindingKey| tracked.get(key).is_some_and(TrackedFinding::may_be_active);
+        poll.batch.records.extend(self.incidents.take_records(now.mono, self.policy.one_shot, state, may_last));
     }
 
-    /// Judges the route again. A new route is handed out, and recorded if people would want to know it.
-    fn find_the_way(&mut self, poll: &mut Poll) {
+    /// Re-evaluates the route. Outputs a changed route, and records it if it is worth reporting.
+    fn update_route(&mut self, poll: &mut PollContext) {
         let mut vip_lost = false;
-        let mut lost = BTreeSet::new();
-        for (key, tracked) in self.tracked.iter().filter(|(_, tracked)| tracked.latch.open_since().is_some()) {
-            vip_lost |= tracked.rule.is(Tag::BypassVip);
-            if tracked.rule.class.hurts() && matches!(tracked.rule.layer(), Layer::Machine | Layer::Apiserver) {
-                lost.extend(key.subject.node().cloned());
+        let mut lost_nodes = BTreeSet::new();
+        for (key, tracked) in self.tracked.iter().filter(|(_, tracked)| tracked.debouncer.open_since().is_some()) {
+            vip_lost |= tracked.rule.has_tag(RuleTag::BypassVip);
+            if tracked.rule.class.is_failure()
+                && matches!(tracked.rule.layer(), StackLayer::Machine | StackLayer::Apiserver)
+            {
+                lost_nodes.extend(key.subject.node().cloned());
             }
         }
         let mut router = std::mem::take(&mut self.router);
         let before = router.route().clone();
-        let told = router.judge(self.view(poll), vip_lost, &lost);
+        let message = router.update(self.view(poll), vip_lost, &lost_nodes);
         let route = router.route().clone();
         self.router = router;
-        poll.batch.records.extend(told.map(|text| Record::Route { route: route.clone(), text }));
-        poll.ready.route = (route != before).then_some(route);
+        poll.batch.records.extend(message.map(|text| JournalRecord::Route { route: route.clone(), text }));
+        poll.output.route = (route != before).then_some(route);
     }
 
-    fn describe(&self, open: &Open, judged: Vec<Judged>, poll: &Poll) -> Status {
+    fn build_status(
+        &self,
+        open: &FindingGraph,
+        evaluations: Vec<PlaybookEvaluation>,
+        poll: &PollContext,
+    ) -> ClusterStatus {
         let now = poll.now;
-        let findings = self.findings(open, now);
-        let absent = findings.iter().map(|one| &one.key).filter(|key| !open.contains_key(key));
-        let passing = open.passing.iter().chain(absent).cloned().collect();
+        let findings = self.status_findings(open, now);
+        let absent = findings.iter().map(|finding| &finding.key).filter(|key| !open.contains_key(key));
+        let transient = open.intermittent.iter().chain(absent).cloned().collect();
         // An open finding is not listed a second time as unknown.
-        let unknown = |(key, tracked): (&FindingKey, &Tracked)| {
-            let why = tracked.why_unknown().filter(|_| !open.contains_key(key))?;
-            Some(status::Unknown { key: key.clone(), layer: tracked.rule.layer(), class: tracked.rule.class, why })
+        let unknown = |(key, tracked): (&FindingKey, &TrackedFinding)| {
+            let cause = tracked.unknown_reason().filter(|_| !open.contains_key(key))?;
+            Some(status::UnknownCondition {
+                key: key.clone(),
+                layer: tracked.rule.layer(),
+                class: tracked.rule.class,
+                reason: cause,
+            })
         };
-        // A quorum that comes and goes is not lost.
-        let lost = |(key, tracked): (&FindingKey, &Tracked)| {
-            key.rule == diagnosis::ETCD_QUORUM_LOST && tracked.latch.open_since().is_some()
+        // A flapping quorum does not count as lost.
+        let is_quorum_lost = |(key, tracked): (&FindingKey, &TrackedFinding)| {
+            key.rule == diagnosis::ETCD_QUORUM_LOST && tracked.debouncer.open_since().is_some()
         };
-        let quorum_lost = self.tracked.iter().any(lost);
-        let status = Status {
+        let quorum_lost = self.tracked.iter().any(is_quorum_lost);
+        let status = ClusterStatus {
             now,
             findings,
-            passing,
-            shared: None,
-            cut_off: poll.elsewhere.canaries > 0 && open.keys().any(|key| key.rule == isolated::RULE.name),
+            flapping_absent: transient,
+            shared_fault: None,
+            self_isolated: poll.elsewhere.network_checks > 0 && open.keys().any(|key| key.rule == isolated::RULE.name),
             unknown: self.tracked.iter().filter_map(unknown).collect(),
-            incidents: self.incidents.open(),
-            outages_over: self.incidents.outages_over(poll.now.mono),
+            incidents: self.incidents.open_incidents(),
+            recent_outages: self.incidents.recent_outage_count(poll.now.mono),
             outage: None,
-            pending: self.tracked.keys_where(Tracked::is_pending).collect(),
-            unverified: self.tracked.keys_where(Tracked::is_hearsay).collect(),
-            decisions: judged
+            pending: self.tracked.keys_where(TrackedFinding::is_pending).collect(),
+            unverified: self.tracked.keys_where(TrackedFinding::is_unverified).collect(),
+            decisions: evaluations
                 .into_iter()
-                .map(|one| status::Decision {
-                    playbook: one.playbook.name.clone(),
-                    finding: one.playbook.when.finding.about(&one.node),
-                    node: one.node,
-                    judgement: one.judgement,
-                    proof: one.playbook.proof,
+                .map(|evaluation| status::PlaybookDecision {
+                    playbook: evaluation.playbook.name.clone(),
+                    finding: evaluation.playbook.trigger.finding.finding_key(&evaluation.node),
+                    node: evaluation.node,
+                    check_results: evaluation.check_results,
+                    proof: evaluation.playbook.proof,
                 })
                 .collect(),
-            limits: self.limits(now),
+            limits: self.limit_usage(now),
             run: self.runs.current.as_ref().map(|run| status::RunStatus {
                 id: run.id.clone(),
                 playbook: run.playbook.name.clone(),
-                node: run.patient.clone(),
-                phase: run.phase.words(),
-                effect: run.playbook.step_that_hurts().and_then(Action::effect),
-                starts: run.phase.starts(),
-                repairs: run.playbook.class() != ActionClass::Harmless && !run.playbook.only_prioritises(),
+                node: run.target_node.clone(),
+                phase: run.phase.description(),
+                effect: run.playbook.mutating_step().and_then(Action::effect_description),
+                starts_at: run.phase.starts_at(),
+                modifies_node: run.playbook.class() != ActionClass::Harmless && !run.playbook.only_raises_cpu_share(),
             }),
-            proposal: self.proposed(now),
-            restoration: quorum_lost.then(|| restoration::plan(&self.view(poll))).flatten(),
-            harm: self.past.breaker.harm().cloned(),
-            pauses: self.desk.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
+            proposal: self.proposal_status(now),
+            restore_plan: quorum_lost.then(|| restoration::build_plan(&self.view(poll))).flatten(),
+            harm: self.history.breaker.harm().cloned(),
+            pauses: self.commands.pauses_since(None).map(|(pause, _)| pause.clone()).collect(),
             vip_holder: self.view(poll).vip_holder().cloned(),
             load_balancer_port: self.view(poll).load_balancer_port(),
             route: self.router.route().clone(),
-            figures: figures::of(&self.view(poll)),
+            node_metrics: node_metrics::collect(&self.view(poll)),
             workers: self.view(poll).workers().ok().cloned(),
-            unread: self.view(poll).unread(),
-            store_answers: self.outbox.journal_answers(),
-            changes: self.sight.world.changes.all(),
+            unreadable_credentials: self.view(poll).unreadable_credential(),
+            journal_available: self.outbox.is_journal_available(),
+            changes: self.observed.store.changes.history(),
         };
-        Status { shared: status.root().and_then(|root| self.shared(root, open)), ..status }
+        ClusterStatus { shared_fault: status.root_cause().and_then(|root| self.shared_fault(root, open)), ..status }
     }
 
-    fn limits(&self, now: Now) -> Arc<[LimitUse]> {
+    fn limit_usage(&self, now: ClockReading) -> Arc<[LimitUsage]> {
         // Without a reservation, the use of the limits does not change.
-        if self.past.ledger.is_empty() && !self.status.limits.is_empty() {
+        if self.history.ledger.is_empty() && !self.status.limits.is_empty() {
             return Arc::clone(&self.status.limits);
         }
-        let limited = self.policy.playbooks.iter().filter(|playbook| !playbook.only_tells());
+        let limited = self.policy.playbooks.iter().filter(|playbook| !playbook.is_read_only());
         let (id, nodes) = (&self.id, &self.settings.nodes);
-        let uses =
-            |playbook: &Arc<Playbook>| self.past.ledger.limit_uses(id, nodes, &playbook.name, &playbook.limits, now);
+        let uses = |playbook: &Arc<Playbook>| {
+            self.history.ledger.limit_usages(id, nodes, &playbook.name, &playbook.limits, now)
+        };
         limited.flat_map(uses).collect()
     }
 }

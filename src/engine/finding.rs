@@ -1,6 +1,6 @@
-//! The parts of a finding: a named condition, its node or cluster, and its evidence.
+//! The types that make up a finding: a named condition, its node or cluster, and its evidence.
 //!
-//! Left out: when it opens and closes (`latch`), and what it leads to (`incident`, `check`).
+//! `latch` decides when a finding opens and closes; `incident` and `check` decide what follows from it.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,51 +10,51 @@ use crate::reason::UnknownReason;
 
 /// How serious a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Class {
-    /// Nobody can read, nobody can write, or nothing makes progress. It opens an incident.
+pub enum Severity {
+    /// Reads, writes or reconciliation fail for everyone. Opens an incident.
     Outage,
-    /// One node no longer does its part, and the others still serve. It opens an incident, too.
-    Degraded(Loss),
-    /// Nothing is lost yet, or only a little. It warns, and it may explain an outage.
+    /// One node has lost a function, while the others still serve. Opens an incident.
+    Degraded(NodeLoss),
+    /// Little or nothing is lost yet. A warning that may explain an outage.
     Risk,
-    /// Something could be better. It is shown last and explains nothing.
+    /// A possible improvement. Shown last, and explains nothing.
     Advice,
 }
 
-impl Class {
+impl Severity {
     /// The public name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Class::Outage => "outage",
-            Class::Degraded(_) => "degraded",
-            Class::Risk => "risk",
-            Class::Advice => "advice",
+            Severity::Outage => "outage",
+            Severity::Degraded(_) => "degraded",
+            Severity::Risk => "risk",
+            Severity::Advice => "advice",
         }
     }
 
-    /// Whether something is lost already, not only at risk: an outage, or the part of one node.
+    /// Whether something is already lost, not only at risk: an outage or a degraded node.
     #[must_use]
-    pub fn hurts(self) -> bool {
-        matches!(self, Class::Outage | Class::Degraded(_))
+    pub fn is_failure(self) -> bool {
+        matches!(self, Severity::Outage | Severity::Degraded(_))
     }
 }
 
 /// What one node no longer provides to its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum NodeLoss {
     /// Its API server. If all nodes lose it, that is an outage.
     Api,
     /// Redundancy: the cluster survives fewer further failures. Users notice nothing.
-    Spare,
+    Redundancy,
 }
 
 /// The layer of a finding, from the lowest to the highest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Layer {
+pub enum StackLayer {
     /// defib itself.
     Observer,
-    /// The hypervisor host of the machine. Judged only if a hypervisor is configured.
+    /// The machine's hypervisor host. Evaluated only if a hypervisor is configured.
     Host,
     /// The machine of the node.
     Machine,
@@ -66,22 +66,21 @@ pub enum Layer {
     Vip,
 }
 
-impl Layer {
+impl StackLayer {
     /// Every layer that `check` shows as a row, in order.
-    pub const ROWS: [Layer; 4] = [Layer::Machine, Layer::Etcd, Layer::Apiserver, Layer::Vip];
+    pub const ROWS: [StackLayer; 4] = [StackLayer::Machine, StackLayer::Etcd, StackLayer::Apiserver, StackLayer::Vip];
 
-    /// The probe that shows whether the layer works. Without it the layer is not watched. What other probes would add
-    /// may be missing from a healthy layer: on kubeadm nobody reports containers, and an API server that is ready
-    /// works.
+    /// Returns the probe that shows whether the layer works. Without it the layer is not monitored. Other probes may be
+    /// missing from a healthy layer: on kubeadm nothing reports containers, and a ready API server works.
     #[must_use]
-    pub fn probe(self) -> ProbeKind {
+    pub fn primary_probe(self) -> ProbeKind {
         match self {
-            Layer::Observer => ProbeKind::Credentials,
-            Layer::Host => ProbeKind::HypervisorVm,
-            Layer::Machine => ProbeKind::TalosServices,
-            Layer::Etcd => ProbeKind::EtcdStatus,
-            Layer::Apiserver => ProbeKind::Apiserver,
-            Layer::Vip => ProbeKind::Vip,
+            StackLayer::Observer => ProbeKind::Credentials,
+            StackLayer::Host => ProbeKind::HypervisorVm,
+            StackLayer::Machine => ProbeKind::TalosServices,
+            StackLayer::Etcd => ProbeKind::EtcdStatus,
+            StackLayer::Apiserver => ProbeKind::Apiserver,
+            StackLayer::Vip => ProbeKind::Vip,
         }
     }
 
@@ -89,50 +88,48 @@ impl Layer {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Layer::Observer => "observer",
-            Layer::Host => "host",
-            Layer::Machine => "machine",
-            Layer::Etcd => "etcd",
-            Layer::Apiserver => "apiserver",
-            Layer::Vip => "vip",
+            StackLayer::Observer => "observer",
+            StackLayer::Host => "host",
+            StackLayer::Machine => "machine",
+            StackLayer::Etcd => "etcd",
+            StackLayer::Apiserver => "apiserver",
+            StackLayer::Vip => "vip",
         }
     }
 }
 
-/// Whether a rule is judged once for the cluster, or once for every node.
+/// Whether a rule is evaluated once for the cluster, or once for every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
-    /// Once.
+pub enum RuleScope {
     Cluster,
-    /// For every node.
     Node,
 }
 
 /// What a finding is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
+pub enum FindingSubject {
     /// The cluster as a whole.
     Cluster,
     /// One node of the cluster.
     Node(NodeName),
 }
 
-impl Subject {
+impl FindingSubject {
     /// The node's name, if the finding is about a node.
     #[must_use]
     pub fn node(&self) -> Option<&NodeName> {
         match self {
-            Subject::Cluster => None,
-            Subject::Node(node) => Some(node),
+            FindingSubject::Cluster => None,
+            FindingSubject::Node(node) => Some(node),
         }
     }
 }
 
-impl fmt::Display for Subject {
+impl fmt::Display for FindingSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Subject::Cluster => f.write_str("cluster"),
-            Subject::Node(node) => f.write_str(node),
+            FindingSubject::Cluster => f.write_str("cluster"),
+            FindingSubject::Node(node) => f.write_str(node),
         }
     }
 }
@@ -143,21 +140,21 @@ pub struct FindingKey {
     /// The rule's name.
     pub rule: &'static str,
     /// What the finding is about.
-    pub subject: Subject,
+    pub subject: FindingSubject,
 }
 
 impl fmt::Display for FindingKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.subject {
-            Subject::Cluster => f.write_str(self.rule),
-            Subject::Node(node) => write!(f, "{} {node}", self.rule),
+            FindingSubject::Cluster => f.write_str(self.rule),
+            FindingSubject::Node(node) => write!(f, "{} {node}", self.rule),
         }
     }
 }
 
 /// The result of a rule for one subject at one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum RuleVerdict {
     /// The condition is present.
     Raised(Evidence),
     /// The condition is absent.
@@ -169,72 +166,74 @@ pub enum Verdict {
 /// What shows that a condition is present.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
-    /// In a few words, figures with units.
+    /// A short description, with values and units.
     pub text: String,
-    /// How long ago it began, if the evidence says so. If not, it began when defib first saw it.
-    pub began_ago: Duration,
-    /// How long ago a weakness was last grave, or last happened; `None`: it is mild.
-    pub acute_ago: Option<Duration>,
-    /// What it changes in the map of causes.
-    pub traits: Traits,
+    /// How long ago the condition began, if the evidence tells. Otherwise it began when defib first observed it.
+    pub onset_age: Duration,
+    /// How long ago a warning was last severe, or last occurred; `None` if it is mild.
+    pub acute_age: Option<Duration>,
+    /// Adjustments to the finding's links in the causal map.
+    pub causal_flags: CausalFlags,
 }
 
-/// How the evidence of one finding narrows or widens its links in the map of causes.
+/// How a finding's evidence narrows or widens its links in the causal map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Traits {
-    /// In this form it explains nothing.
-    pub slight: bool,
-    /// It names its own reason, so no weakness explains it.
-    pub own_reason: bool,
-    /// It is a fault of etcd's leader, through which every write goes. So it reaches etcd's clients on all nodes.
-    pub of_leader: bool,
+pub struct CausalFlags {
+    /// The finding is too minor to explain another.
+    pub minor: bool,
+    /// The finding names its own reason, so no warning explains it.
+    pub self_explained: bool,
+    /// The finding is a fault of the etcd leader, which handles every write, so it affects etcd's clients on all nodes.
+    pub leader_fault: bool,
 }
 
-impl Verdict {
+impl RuleVerdict {
     /// The condition is present, with this evidence.
     #[must_use]
-    pub fn raised(text: String) -> Verdict {
-        Verdict::Raised(Evidence { text, ..Evidence::default() })
+    pub fn raised(text: String) -> RuleVerdict {
+        RuleVerdict::Raised(Evidence { text, ..Evidence::default() })
     }
 
-    /// It began this long ago.
+    /// Sets how long ago the condition began.
     #[must_use]
-    pub fn began(self, ago: Duration) -> Verdict {
-        self.with(|evidence| evidence.began_ago = ago)
+    pub fn with_onset_age(self, age: Duration) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.onset_age = age)
     }
 
-    /// It last happened this long ago, as a line in a log says. It did not begin later.
+    /// Sets how long ago the condition last occurred, according to a log line. The onset is no later than that.
     #[must_use]
-    pub fn happened(self, ago: Duration) -> Verdict {
-        self.with(|evidence| (evidence.began_ago, evidence.acute_ago) = (evidence.began_ago.max(ago), Some(ago)))
+    pub fn with_last_occurrence(self, age: Duration) -> RuleVerdict {
+        self.map_evidence(|evidence| {
+            (evidence.onset_age, evidence.acute_age) = (evidence.onset_age.max(age), Some(age))
+        })
     }
 
-    /// A grave weakness explains what begins now, however long it has lasted.
+    /// Marks a warning as severe: it explains new faults, however long it has lasted.
     #[must_use]
-    pub fn grave(self, is: bool) -> Verdict {
-        self.with(|evidence| evidence.acute_ago = is.then_some(Duration::ZERO).or(evidence.acute_ago))
+    pub fn with_severe(self, value: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.acute_age = value.then_some(Duration::ZERO).or(evidence.acute_age))
     }
 
-    /// See [`Traits::slight`].
+    /// See [`CausalFlags::minor`].
     #[must_use]
-    pub fn slight(self, is: bool) -> Verdict {
-        self.with(|evidence| evidence.traits.slight = is)
+    pub fn with_minor(self, value: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.minor = value)
     }
 
-    /// See [`Traits::own_reason`].
+    /// See [`CausalFlags::self_explained`].
     #[must_use]
-    pub fn own_reason(self, has: bool) -> Verdict {
-        self.with(|evidence| evidence.traits.own_reason = has)
+    pub fn with_self_explained(self, value: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.self_explained = value)
     }
 
-    /// See [`Traits::of_leader`].
+    /// See [`CausalFlags::leader_fault`].
     #[must_use]
-    pub fn of_leader(self, is: bool) -> Verdict {
-        self.with(|evidence| evidence.traits.of_leader = is)
+    pub fn with_leader_fault(self, value: bool) -> RuleVerdict {
+        self.map_evidence(|evidence| evidence.causal_flags.leader_fault = value)
     }
 
-    fn with(mut self, change: impl FnOnce(&mut Evidence)) -> Verdict {
-        if let Verdict::Raised(evidence) = &mut self {
+    fn map_evidence(mut self, change: impl FnOnce(&mut Evidence)) -> RuleVerdict {
+        if let RuleVerdict::Raised(evidence) = &mut self {
             change(evidence);
         }
         self

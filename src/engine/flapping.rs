@@ -1,126 +1,128 @@
-//! Conditions that come and go. In a flap the condition ends before its finding opens; in a return the finding opens.
+//! Tracks intermittent conditions. In a flap the condition ends before its finding opens; in a recurrence the finding
+//! opens.
 //!
-//! The third short flap within ten minutes opens the finding. The finding closes when fewer than three are left in
-//! that time. It only informs people and calls no playbook, because each flap ended by itself. After the third return
-//! within half an hour the finding stays a risk in between. Bounded: [`FLAPS_MAX`] of each.
+//! The third short flap within ten minutes opens the finding. The finding closes when fewer than three are left in that
+//! window. It is informational and triggers no playbook, because each flap ended by itself. After the third recurrence
+//! within half an hour the finding stays a risk in between. Bounded to [`MAX_HISTORY`] of each.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::latch::Latch;
-use crate::time::{Human, Tick};
+use crate::debounce::Debouncer;
+use crate::time::{HumanDuration, MonotonicTime};
 
 /// Flaps are counted over this time.
-const WITHIN: Duration = Duration::from_secs(600);
+const FLAP_WINDOW: Duration = Duration::from_secs(600);
 /// One flap is a blip. Two may be a restart and its after-effect.
-const FLAPS: usize = 3;
+const FLAP_THRESHOLD: usize = 3;
 /// The largest number of flaps that are remembered.
-const FLAPS_MAX: usize = 64;
+const MAX_HISTORY: usize = 64;
 
 /// The short flaps of one condition.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Flaps {
-    /// When each began. The newest may still last.
-    begun: VecDeque<Tick>,
-    /// The newest still lasts.
-    pends: bool,
-    /// Since when there are [`FLAPS`] of them.
-    open_since: Option<Tick>,
+pub(crate) struct FlapTracker {
+    /// The start time of each flap. The newest may be ongoing.
+    starts: VecDeque<MonotonicTime>,
+    /// Whether the newest flap is ongoing.
+    is_pending: bool,
+    /// Since when there have been [`FLAP_THRESHOLD`] flaps.
+    open_since: Option<MonotonicTime>,
 }
 
-impl Flaps {
-    /// Updates the flaps from the state of the latch after each result.
-    pub(crate) fn see(&mut self, latch: &Latch, now: Tick) {
-        let pends = latch.pending_since().is_some();
-        if pends && !self.pends {
-            if self.begun.len() >= FLAPS_MAX {
-                self.begun.pop_front();
+impl FlapTracker {
+    /// Updates the flaps from the debouncer's state after each verdict.
+    pub(crate) fn update(&mut self, debouncer: &Debouncer, now: MonotonicTime) {
+        let is_pending = debouncer.pending_since().is_some();
+        if is_pending && !self.is_pending {
+            if self.starts.len() >= MAX_HISTORY {
+                self.starts.pop_front();
             }
-            self.begun.push_back(now);
+            self.starts.push_back(now);
         }
         // A flap that opened the finding was not short.
-        if self.pends && latch.open_since().is_some() {
-            self.begun.pop_back();
+        if self.is_pending && debouncer.open_since().is_some() {
+            self.starts.pop_back();
         }
-        self.pends = pends;
-        while self.begun.front().is_some_and(|first| now.since(*first) > WITHIN) {
-            self.begun.pop_front();
+        self.is_pending = is_pending;
+        while self.starts.front().is_some_and(|first| now.since(*first) > FLAP_WINDOW) {
+            self.starts.pop_front();
         }
-        self.open_since = (self.begun.len() >= FLAPS).then(|| self.open_since.unwrap_or(now));
+        self.open_since = (self.starts.len() >= FLAP_THRESHOLD).then(|| self.open_since.unwrap_or(now));
     }
 
     /// Forgets the flaps that began before this time, and have ended.
-    pub(crate) fn forget_before(&mut self, at: Tick) {
-        let ended = self.begun.len().saturating_sub(self.pends.into());
-        self.begun.drain(..self.begun.partition_point(|began| *began < at).min(ended));
+    pub(crate) fn forget_before(&mut self, at: MonotonicTime) {
+        let ended = self.starts.len().saturating_sub(self.is_pending.into());
+        self.starts.drain(..self.starts.partition_point(|began| *began < at).min(ended));
     }
 
-    /// Since when the condition comes and goes; `None`: it does not.
-    pub(crate) fn open_since(&self) -> Option<Tick> {
+    /// Returns since when the condition has been flapping, if it is.
+    pub(crate) fn open_since(&self) -> Option<MonotonicTime> {
         self.open_since
     }
 
-    /// How often it came and went, in words; `None`: too rarely.
-    pub(crate) fn words(&self) -> Option<String> {
-        self.open_since.map(|_| format!("{} times in {}", self.begun.len(), Human(WITHIN)))
+    /// Describes the flap count, or returns `None` below the threshold.
+    pub(crate) fn describe(&self) -> Option<String> {
+        self.open_since.map(|_| format!("{} times in {}", self.starts.len(), HumanDuration(FLAP_WINDOW)))
     }
 }
 
-/// A finding that has ended this often within [`RETURNS_WITHIN`] keeps returning.
-const RETURNS: usize = 3;
+/// A finding that has closed this often within [`RECURRENCE_WINDOW`] is recurring.
+const RECURRENCE_THRESHOLD: usize = 3;
 /// Longer than two back-offs and a reboot in between.
-const RETURNS_WITHIN: Duration = Duration::from_secs(30 * 60);
+const RECURRENCE_WINDOW: Duration = Duration::from_secs(30 * 60);
 
-/// When a finding ended lately, the oldest first.
+/// The times at which a finding recently closed, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Returns(VecDeque<Tick>);
+pub(crate) struct RecurrenceTracker(VecDeque<MonotonicTime>);
 
-impl Returns {
-    pub(crate) fn add(&mut self, now: Tick) {
-        if self.0.len() >= FLAPS_MAX {
+impl RecurrenceTracker {
+    pub(crate) fn record_close(&mut self, now: MonotonicTime) {
+        if self.0.len() >= MAX_HISTORY {
             self.0.pop_front();
         }
         self.0.push_back(now);
     }
 
-    pub(crate) fn forget_before(&mut self, at: Tick) {
-        self.0.retain(|ended| *ended >= at);
+    pub(crate) fn forget_before(&mut self, at: MonotonicTime) {
+        self.0.retain(|closed_at| *closed_at >= at);
     }
 
-    /// How often, in words; `None`: too rarely.
-    pub(crate) fn words(&self, now: Tick) -> Option<String> {
-        let times = self.0.iter().filter(|at| now.since(**at) <= RETURNS_WITHIN).count();
-        (times >= RETURNS).then(|| format!("{times} times in {}, not now", Human(RETURNS_WITHIN)))
+    /// Describes the recurrence count, or returns `None` below the threshold.
+    pub(crate) fn describe(&self, now: MonotonicTime) -> Option<String> {
+        let count = self.0.iter().filter(|at| now.since(**at) <= RECURRENCE_WINDOW).count();
+        (count >= RECURRENCE_THRESHOLD)
+            .then(|| format!("{count} times in {}, not now", HumanDuration(RECURRENCE_WINDOW)))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::latch::{Signal, Timing};
+    use crate::debounce::{DebounceSignal, DebounceTiming};
 
     #[test]
-    fn the_third_short_flap_counts_and_one_that_lasts_is_the_latchs() {
-        let (mut latch, mut flaps) = (Latch::default(), Flaps::default());
-        let timing = Timing::ms(4_000, 1_000);
-        let mut see = |at_s: u64, signal| {
-            latch.update(signal, timing, Tick(at_s * 1_000));
-            flaps.see(&latch, Tick(at_s * 1_000));
-            (latch.sure_since().is_some(), flaps.words())
+    fn third_short_flap_opens_and_lasting_flap_is_not_counted() {
+        let (mut debouncer, mut flaps) = (Debouncer::default(), FlapTracker::default());
+        let timing = DebounceTiming::from_millis(4_000, 1_000);
+        let mut update = |at_s: u64, signal| {
+            debouncer.update(signal, timing, MonotonicTime(at_s * 1_000));
+            flaps.update(&debouncer, MonotonicTime(at_s * 1_000));
+            (debouncer.confirmed_since().is_some(), flaps.describe())
         };
         // This flap lasts, so it is not a short one.
-        assert_eq!([0, 2, 4].map(|at_s| see(at_s, Signal::Raised).0), [false, false, true]);
-        see(6, Signal::Clear);
-        assert_eq!(see(8, Signal::Clear), (false, None));
+        assert_eq!([0, 2, 4].map(|at_s| update(at_s, DebounceSignal::Raised).0), [false, false, true]);
+        update(6, DebounceSignal::Clear);
+        assert_eq!(update(8, DebounceSignal::Clear), (false, None));
         for at_s in [10, 20] {
-            assert_eq!(see(at_s, Signal::Raised), (false, None));
-            see(at_s + 1, Signal::Unknown);
-            see(at_s + 2, Signal::Raised);
-            see(at_s + 3, Signal::Clear);
+            assert_eq!(update(at_s, DebounceSignal::Raised), (false, None));
+            update(at_s + 1, DebounceSignal::Unknown);
+            update(at_s + 2, DebounceSignal::Raised);
+            update(at_s + 3, DebounceSignal::Clear);
         }
-        assert_eq!(see(30, Signal::Raised), (false, Some("3 times in 10m".to_owned())));
-        assert_eq!(see(31, Signal::Clear).1, Some("3 times in 10m".to_owned()));
-        assert_eq!(see(609, Signal::Clear).1, Some("3 times in 10m".to_owned()));
-        assert_eq!(see(611, Signal::Clear), (false, None));
+        assert_eq!(update(30, DebounceSignal::Raised), (false, Some("3 times in 10m".to_owned())));
+        assert_eq!(update(31, DebounceSignal::Clear).1, Some("3 times in 10m".to_owned()));
+        assert_eq!(update(609, DebounceSignal::Clear).1, Some("3 times in 10m".to_owned()));
+        assert_eq!(update(611, DebounceSignal::Clear), (false, None));
     }
 }

@@ -1,8 +1,8 @@
-//! The interface to all clusters: fold events in, then poll until nothing more is ready.
+//! The engine's interface to all clusters: feed events in, then poll until there is no more output.
 //!
-//! The contract: after [`Fleet::handle`] call [`Fleet::poll`] until it returns none. Carry out each [`Ready`]. Report
-//! [`Event::Stored`] for every batch, in order, and [`Event::Ended`] for every step. Call again at [`Fleet::wake_at`].
-//! The same calls with the same times give the same answers. Left out: clocks, sockets, files, randomness.
+//! After [`FleetEngine::handle`], call [`FleetEngine::poll`] until it returns `None`. Carry out each [`PollOutput`].
+//! Report [`EngineEvent::BatchStored`] for every batch, in order, and [`EngineEvent::StepEnded`] for every step. Call
+//! again at [`FleetEngine::wake_at`]. Deterministic: uses no clocks, sockets, files or randomness.
 
 mod settings;
 
@@ -11,266 +11,300 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use settings::Settings;
+pub use settings::FleetSettings;
 
 use crate::action::ActionClass;
-use crate::cluster::burst::Allowance;
-use crate::cluster::{Cluster, Seed};
-use crate::command::{Command, Reply};
-use crate::event::{Event, ObserverHealth, Ready};
-use crate::ledger::{Ledger, Used};
-use crate::limit::Disruptive;
-use crate::observation::{ClusterId, Observation, ProbeKind, Target};
+use crate::cluster::burst::ProbeRateLimiter;
+use crate::cluster::{ClusterEngine, ClusterSeed};
+use crate::command::{CommandReply, OperatorCommand};
+use crate::event::{EngineEvent, ObserverHealth, PollOutput};
+use crate::ledger::{ActionLedger, WindowUsage};
+use crate::limit::DisruptionLimits;
+use crate::observation::{ClusterId, Observation, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
-use crate::saved::Saved;
+use crate::saved::SavedState;
 use crate::settings::ClusterSettings;
-use crate::status::Status;
-use crate::time::{Now, Tick};
-use crate::view::Elsewhere;
+use crate::status::ClusterStatus;
+use crate::time::{ClockReading, MonotonicTime};
+use crate::view::FleetContext;
 
-/// All clusters, and what is known of defib itself.
-pub struct Fleet {
-    slots: Slots,
-    /// Clusters that the settings no longer name. defib forgets what it saw of them, but what it did there still
-    /// counts.
-    retired: BTreeMap<ClusterId, Cluster>,
-    answers: LastAnswers,
-    canaries: BTreeMap<String, Option<Observation>>,
-    /// How late defib's own timers ran lately. Every judgement reads it, so it never counts against a single cluster.
-    late: Duration,
-    /// The reason in the pause file; `None`: there is no such file. Every cluster was informed of it.
+/// The engines of all clusters, and the state of defib itself.
+pub struct FleetEngine {
+    slots: ClusterSlots,
+    /// Clusters that were removed from the settings. Their observations are dropped, but past actions there still count
+    /// toward the limits.
+    retired: BTreeMap<ClusterId, ClusterEngine>,
+    last_responses: LastResponses,
+    network_checks: BTreeMap<String, Option<Observation>>,
+    /// The recent lag of defib's own timers. Every evaluation reads it, so it never counts against a single cluster.
+    timer_lag: Duration,
+    /// The reason in the pause file; `None` if there is no such file. Every cluster has been notified of it.
     pause_file: Option<String>,
-    desk: Desk,
-    /// How many extra probes all clusters together may still ask for.
-    allowance: Allowance,
+    replies: ReplyAggregator,
+    /// How many extra probes all clusters together may still request.
+    probe_budget: ProbeRateLimiter,
     /// How often machines may be rebooted.
-    disruptive: Disruptive,
+    disruption_limits: DisruptionLimits,
 }
 
-impl Fleet {
+impl FleetEngine {
     /// Starts from the settings and from what an earlier process left in the journal.
     #[must_use]
-    pub fn restore(settings: &Settings, saved: &Saved, now: Now) -> Fleet {
-        let playbooks = shared(settings);
-        let cluster = |id: &ClusterId| Cluster::new(seed(id, settings, &playbooks, saved, now));
-        let disruptive = saved.reservations.iter().filter(|one| one.class >= ActionClass::Disruptive);
-        let retired: BTreeSet<_> =
-            disruptive.map(|one| &one.cluster).filter(|id| !settings.clusters.contains_key(*id)).collect();
-        Fleet {
-            slots: Slots::new(settings.clusters.keys().map(cluster)),
-            retired: retired.into_iter().map(|id| (id.clone(), cluster(id))).collect(),
-            answers: LastAnswers::default(),
-            canaries: settings.canaries.iter().map(|address| (address.clone(), None)).collect(),
-            late: Duration::ZERO,
+    pub fn restore(settings: &FleetSettings, saved: &SavedState, now: ClockReading) -> FleetEngine {
+        let playbooks = shared_playbooks(settings);
+        let new_cluster = |id: &ClusterId| ClusterEngine::new(cluster_seed(id, settings, &playbooks, saved, now));
+        let disruptive = saved.reservations.iter().filter(|reservation| reservation.class >= ActionClass::Disruptive);
+        let retired: BTreeSet<_> = disruptive
+            .map(|reservation| &reservation.cluster)
+            .filter(|id| !settings.clusters.contains_key(*id))
+            .collect();
+        FleetEngine {
+            slots: ClusterSlots::new(settings.clusters.keys().map(new_cluster)),
+            retired: retired.into_iter().map(|id| (id.clone(), new_cluster(id))).collect(),
+            last_responses: LastResponses::default(),
+            network_checks: settings.network_checks.iter().map(|address| (address.clone(), None)).collect(),
+            timer_lag: Duration::ZERO,
             pause_file: None,
-            desk: Desk::default(),
-            allowance: Allowance::default(),
-            disruptive: settings.disruptive,
+            replies: ReplyAggregator::default(),
+            probe_budget: ProbeRateLimiter::default(),
+            disruption_limits: settings.disruption_limits,
         }
     }
 
-    /// Continues with new settings. For each cluster defib keeps what it saw, did, was asked for and paused there. For
-    /// clusters that `moved` (their machines or addresses changed) it forgets what it saw. A cluster that returns
-    /// starts with what defib did there before. A new cluster starts with `saved`, as of `then`.
-    pub fn settle(&mut self, settings: &Settings, (saved, then): (&Saved, Now), moved: &BTreeSet<ClusterId>, now: Now) {
-        let playbooks = shared(settings);
-        let Slots { names, clusters, .. } = std::mem::replace(&mut self.slots, Slots::new(std::iter::empty()));
-        let mut known: BTreeMap<_, _> = names.into_iter().zip(clusters).collect();
-        let mut settled = Vec::new();
-        for (id, own) in &settings.clusters {
-            let stays = known.remove(id);
-            let comes = stays.is_none();
-            let cluster = stays.or_else(|| self.retired.remove(id));
-            let mut cluster = cluster.unwrap_or_else(|| Cluster::new(seed(id, settings, &playbooks, saved, then)));
-            let moved = (comes || moved.contains(id)).then_some(now.mono);
-            cluster.settle(own.clone(), settings.mode, Arc::clone(&playbooks), moved);
-            if comes {
-                let health = ObserverHealth { late: self.late, pause_file: self.pause_file.clone() };
-                cluster.handle(Event::Observer(health), now);
+    /// Applies new settings. Each cluster keeps its observations, actions, operator requests and pause. Clusters in
+    /// `moved` (their machines or addresses changed) lose their observations. A re-added cluster keeps its past
+    /// actions. A new cluster starts from `saved`, as of `saved_at`.
+    pub fn reconfigure(
+        &mut self,
+        settings: &FleetSettings,
+        (saved, saved_at): (&SavedState, ClockReading),
+        moved: &BTreeSet<ClusterId>,
+        now: ClockReading,
+    ) {
+        let playbooks = shared_playbooks(settings);
+        let ClusterSlots { names, clusters, .. } =
+            std::mem::replace(&mut self.slots, ClusterSlots::new(std::iter::empty()));
+        let mut previous: BTreeMap<_, _> = names.into_iter().zip(clusters).collect();
+        let mut configured = Vec::new();
+        for (id, config) in &settings.clusters {
+            let existing = previous.remove(id);
+            let is_added = existing.is_none();
+            let cluster = existing.or_else(|| self.retired.remove(id));
+            let mut cluster =
+                cluster.unwrap_or_else(|| ClusterEngine::new(cluster_seed(id, settings, &playbooks, saved, saved_at)));
+            let moved_at = (is_added || moved.contains(id)).then_some(now.mono);
+            cluster.reconfigure(config.clone(), settings.mode, Arc::clone(&playbooks), moved_at);
+            if is_added {
+                let health = ObserverHealth { timer_lag: self.timer_lag, pause_file: self.pause_file.clone() };
+                cluster.handle(EngineEvent::ObserverHealth(health), now);
             }
-            settled.push(cluster);
+            configured.push(cluster);
         }
-        for (id, mut cluster) in known {
-            cluster.settle(ClusterSettings::default(), settings.mode, Arc::clone(&playbooks), Some(now.mono));
+        for (id, mut cluster) in previous {
+            cluster.reconfigure(ClusterSettings::default(), settings.mode, Arc::clone(&playbooks), Some(now.mono));
             self.retired.insert(id, cluster);
         }
-        self.slots = Slots::new(settled.into_iter());
-        // It names clusters by their index, and the indexes have changed.
-        self.answers = LastAnswers::default();
-        let heard = |address: &String| (address.clone(), self.canaries.remove(address).flatten());
-        self.canaries = settings.canaries.iter().map(heard).collect();
-        self.disruptive = settings.disruptive;
+        self.slots = ClusterSlots::new(configured.into_iter());
+        // The tracker identifies clusters by index, and the indexes have changed.
+        self.last_responses = LastResponses::default();
+        let carry_over = |address: &String| (address.clone(), self.network_checks.remove(address).flatten());
+        self.network_checks = settings.network_checks.iter().map(carry_over).collect();
+        self.disruption_limits = settings.disruption_limits;
     }
 
-    /// Replaces the pauses, limits and stops of these clusters by those in `saved`: they have inherited from other
-    /// names, or handed down to them. [`Fleet::settle`] must follow, and no run is under way in any of them.
-    pub fn inherit(&mut self, settings: &Settings, saved: &Saved, clusters: &BTreeSet<ClusterId>, now: Now) {
-        let playbooks = shared(settings);
+    /// Replaces the pauses, limits and stops of these clusters with those in `saved`, after state was transferred
+    /// between cluster names. Must be followed by [`FleetEngine::reconfigure`]. No run may be active in any of these
+    /// clusters.
+    pub fn inherit(
+        &mut self,
+        settings: &FleetSettings,
+        saved: &SavedState,
+        clusters: &BTreeSet<ClusterId>,
+        now: ClockReading,
+    ) {
+        let playbooks = shared_playbooks(settings);
         for id in clusters {
-            let inherit = |cluster: &mut Cluster| cluster.inherit(seed(id, settings, &playbooks, saved, now));
+            let inherit =
+                |cluster: &mut ClusterEngine| cluster.inherit(cluster_seed(id, settings, &playbooks, saved, now));
             match (self.slots.find(id), self.retired.get_mut(id)) {
-                (Some(at), _) => self.slots.change(at, inherit),
+                (Some(index), _) => self.slots.update(index, inherit),
                 (None, Some(cluster)) => inherit(cluster),
                 (None, None) => {}
             }
         }
     }
 
-    /// Folds one event in. An event for a cluster that is not configured is ignored.
-    pub fn handle(&mut self, event: Event, now: Now) {
+    /// Applies one event. Ignores events for clusters that are not configured.
+    pub fn handle(&mut self, event: EngineEvent, now: ClockReading) {
         let cluster = match &event {
-            Event::Observed(observation) => {
+            EngineEvent::Observed(observation) => {
                 let Some(cluster) = observation.target.cluster() else {
-                    self.heard_canary(observation);
+                    self.record_network_check(observation);
                     return;
                 };
                 cluster
             }
-            Event::Stored { cluster, .. } | Event::Ended { cluster, .. } => cluster,
-            Event::Suspected { target, .. } => {
+            EngineEvent::BatchStored { cluster, .. } | EngineEvent::StepEnded { cluster, .. } => cluster,
+            EngineEvent::ConnectionLost { target, .. } => {
                 let Some(cluster) = target.cluster() else { return };
                 cluster
             }
-            Event::Observer(health) => {
-                self.late = health.late;
+            EngineEvent::ObserverHealth(health) => {
+                self.timer_lag = health.timer_lag;
                 if self.pause_file != health.pause_file {
                     self.pause_file.clone_from(&health.pause_file);
-                    for at in self.slots.all() {
-                        self.slots.change(at, |cluster| cluster.handle(event.clone(), now));
+                    for index in self.slots.indexes() {
+                        self.slots.update(index, |cluster| cluster.handle(event.clone(), now));
                     }
                 }
                 return;
             }
-            Event::Asked(command) => return self.asked(command, now),
+            EngineEvent::CommandReceived(command) => return self.dispatch_command(command, now),
         };
-        let Some(at) = self.slots.find(cluster) else { return };
-        if let Event::Observed(observation) = &event
-            && observation.seen.answered()
-            && !matches!(observation.target, Target::Own(_))
+        let Some(index) = self.slots.find(cluster) else { return };
+        if let EngineEvent::Observed(observation) = &event
+            && observation.outcome.has_responded()
+            && !matches!(observation.target, ProbeTarget::Local(_))
         {
-            self.answers.heard(at, observation.at);
+            self.last_responses.record(index, observation.finished_at);
         }
-        self.slots.change(at, |cluster| cluster.handle(event, now));
+        self.slots.update(index, |cluster| cluster.handle(event, now));
     }
 
     /// Passes a command to its cluster, or to all clusters.
-    fn asked(&mut self, command: &Command, now: Now) {
-        let asked = match command.ask.cluster() {
-            None => self.slots.all(),
+    fn dispatch_command(&mut self, command: &OperatorCommand, now: ClockReading) {
+        let targets = match command.kind.cluster() {
+            None => self.slots.indexes(),
             Some(cluster) => match self.slots.find(cluster) {
-                Some(at) => at..at + 1,
+                Some(index) => index..index + 1,
                 None => {
-                    self.desk.refuse(command.id, format!("there is no cluster {cluster}"));
+                    self.replies.refuse(command.id, format!("there is no cluster {cluster}"));
                     return;
                 }
             },
         };
-        self.desk.expect(command.id, asked.len());
-        for at in asked {
-            self.slots.change(at, |cluster| cluster.handle(Event::Asked(command.clone()), now));
+        self.replies.expect(command.id, targets.len());
+        for index in targets {
+            self.slots.update(index, |cluster| cluster.handle(EngineEvent::CommandReceived(command.clone()), now));
         }
     }
 
-    fn heard_canary(&mut self, observation: &Observation) {
-        if let Target::Canary(address) = &observation.target
-            && let Some(heard) = self.canaries.get_mut(address)
+    fn record_network_check(&mut self, observation: &Observation) {
+        if let ProbeTarget::NetworkCheck(address) = &observation.target
+            && let Some(latest) = self.network_checks.get_mut(address)
         {
-            *heard = Some(observation.clone());
+            *latest = Some(observation.clone());
         }
     }
 
-    /// The clusters that [`Fleet::poll`] judges at this time, in order.
-    pub fn due(&self, now: Now) -> impl Iterator<Item = &ClusterId> {
-        self.slots.due(now.mono).into_iter().map(|at| &self.slots.names[at])
+    /// Returns the clusters that [`FleetEngine::poll`] evaluates at this time, in order.
+    pub fn due_clusters(&self, now: ClockReading) -> impl Iterator<Item = &ClusterId> {
+        self.slots.due(now.mono).into_iter().map(|index| &self.slots.names[index])
     }
 
-    /// What is ready in the next cluster that has anything to do; `None`: no cluster has.
-    pub fn poll(&mut self, now: Now) -> Option<Ready> {
-        if let Some(replies) = self.desk.take() {
-            return Some(Ready { replies, ..Ready::default() });
+    /// Returns the output of the next cluster that has work to do, or `None` if none has.
+    pub fn poll(&mut self, now: ClockReading) -> Option<PollOutput> {
+        if let Some(replies) = self.replies.take() {
+            return Some(PollOutput { replies, ..PollOutput::default() });
         }
-        for at in self.slots.due(now.mono) {
-            let elsewhere = self.elsewhere(at, now);
-            let allowance = &mut self.allowance;
-            let polled = self.slots.change(at, |cluster| cluster.poll(now, elsewhere, allowance));
-            let Some(mut ready) = polled else { continue };
-            if self.slots.clusters[at].looks_around() {
-                ready.probes.extend(self.canaries_to_ask(now));
+        for index in self.slots.due(now.mono) {
+            let fleet_context = self.fleet_context(index, now);
+            let budget = &mut self.probe_budget;
+            let polled = self.slots.update(index, |cluster| cluster.poll(now, fleet_context, budget));
+            let Some(mut output) = polled else { continue };
+            if self.slots.clusters[index].has_wide_burst() {
+                output.probes.extend(self.due_network_checks(now));
             }
-            ready.replies = self.desk.gather(std::mem::take(&mut ready.replies));
-            if !ready.is_empty() {
-                return Some(ready);
+            output.replies = self.replies.aggregate(std::mem::take(&mut output.replies));
+            if !output.is_empty() {
+                return Some(output);
             }
         }
         None
     }
 
-    /// The network check addresses that were not asked lately. When a target stops answering, defib's own network may
-    /// be down.
-    fn canaries_to_ask(&mut self, now: Now) -> Vec<(Target, ProbeKind)> {
-        let (canaries, allowance) = (&self.canaries, &mut self.allowance);
-        let old = canaries.iter().filter(|(_, heard)| allowance.grants(heard.as_ref().map(|seen| seen.sent), now.mono));
-        old.map(|(address, _)| (Target::Canary(address.clone()), ProbeKind::Canary)).collect()
+    /// Returns the network checks that were not probed recently. When a target stops responding, defib's own network
+    /// may be down.
+    fn due_network_checks(&mut self, now: ClockReading) -> Vec<(ProbeTarget, ProbeKind)> {
+        let (checks, budget) = (&self.network_checks, &mut self.probe_budget);
+        let stale = checks.iter().filter(|(_, latest)| {
+            budget.try_acquire_if_stale(latest.as_ref().map(|observation| observation.sent_at), now.mono)
+        });
+        stale.map(|(address, _)| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary)).collect()
     }
 
-    /// What the judgement of one cluster needs to know of all the others.
-    fn elsewhere(&self, at: usize, now: Now) -> Elsewhere {
+    /// Returns what the evaluation of one cluster needs to know about all the others.
+    fn fleet_context(&self, index: usize, now: ClockReading) -> FleetContext {
         let max_age = ProbeKind::Canary.max_age();
-        let fresh = |at: Tick| now.mono.since(at) <= max_age;
-        let heard = || self.canaries.values().flatten().filter(|seen| fresh(seen.at));
-        let canary = heard().any(|seen| seen.seen.answered());
+        let is_fresh = |time: MonotonicTime| now.mono.since(time) <= max_age;
+        let recent_checks = || self.network_checks.values().flatten().filter(|check| is_fresh(check.finished_at));
+        let check_responded = recent_checks().any(|check| check.outcome.has_responded());
         let retired = || self.retired.values().map(|cluster| (None, cluster));
-        let acted =
-            || self.slots.acted.iter().map(|&other| (Some(other), &self.slots.clusters[other])).chain(retired());
-        Elsewhere {
-            canaries: self.canaries.len(),
-            canaries_mute: heard().filter(|seen| !seen.seen.answered()).count(),
-            answers: canary || self.answers.beside(at).is_some_and(fresh),
-            late: self.late,
-            disrupted: acted().any(|(other, cluster)| other != Some(at) && cluster.disrupts(now)),
-            disruptive: self.disruptive,
-            disruptions: Used::of(acted().flat_map(|(_, one)| one.disruptions(now)), self.disruptive.per_fleet),
+        let with_actions =
+            || self.slots.with_actions.iter().map(|&slot| (Some(slot), &self.slots.clusters[slot])).chain(retired());
+        FleetContext {
+            network_checks: self.network_checks.len(),
+            network_checks_failed: recent_checks().filter(|check| !check.outcome.has_responded()).count(),
+            any_responds: check_responded || self.last_responses.last_except(index).is_some_and(is_fresh),
+            timer_lag: self.timer_lag,
+            disruption_in_progress: with_actions()
+                .any(|(slot, cluster)| slot != Some(index) && cluster.is_disrupting(now)),
+            disruptive_limit: self.disruption_limits,
+            disruptive_usage: WindowUsage::from_ages(
+                with_actions().flat_map(|(_, cluster)| cluster.disruption_ages(now)),
+                self.disruption_limits.per_fleet,
+            ),
         }
     }
 
     /// When to call again if nothing happens before.
     #[must_use]
-    pub fn wake_at(&self) -> Option<Tick> {
-        if self.desk.is_empty() { self.slots.wakes.first().map(|(wake_at, _)| *wake_at) } else { Some(Tick(0)) }
+    pub fn wake_at(&self) -> Option<MonotonicTime> {
+        if self.replies.is_empty() {
+            self.slots.wake_queue.first().map(|(wake_at, _)| *wake_at)
+        } else {
+            Some(MonotonicTime(0))
+        }
     }
 
-    /// The status of one cluster; `None`: it is not configured.
+    /// Returns the status of one cluster, or `None` if it is not configured.
     #[must_use]
-    pub fn status(&self, id: &ClusterId) -> Option<&Status> {
-        self.slots.find(id).map(|at| self.slots.clusters[at].status())
+    pub fn status(&self, id: &ClusterId) -> Option<&ClusterStatus> {
+        self.slots.find(id).map(|index| self.slots.clusters[index].status())
     }
 
     /// The clusters' names, in order.
-    pub fn clusters(&self) -> impl Iterator<Item = &ClusterId> {
+    pub fn cluster_ids(&self) -> impl Iterator<Item = &ClusterId> {
         self.slots.names.iter()
     }
 }
 
 /// The playbooks, shared by all clusters.
-fn shared(settings: &Settings) -> Arc<[Arc<Playbook>]> {
+fn shared_playbooks(settings: &FleetSettings) -> Arc<[Arc<Playbook>]> {
     settings.playbooks.iter().cloned().map(Arc::new).collect()
 }
 
-/// What the journal has for a cluster.
-fn seed(id: &ClusterId, settings: &Settings, playbooks: &Arc<[Arc<Playbook>]>, saved: &Saved, now: Now) -> Seed {
-    let mine = saved.reservations.iter().filter(|row| row.cluster == *id).cloned().collect();
-    let acks: Vec<_> = saved.acks.iter().filter(|ack| ack.what.cluster == *id).cloned().collect();
-    Seed {
+/// Builds a cluster's initial state from the settings and the journal.
+fn cluster_seed(
+    id: &ClusterId,
+    settings: &FleetSettings,
+    playbooks: &Arc<[Arc<Playbook>]>,
+    saved: &SavedState,
+    now: ClockReading,
+) -> ClusterSeed {
+    let reservations = saved.reservations.iter().filter(|row| row.cluster == *id).cloned().collect();
+    let acks: Vec<_> = saved.acks.iter().filter(|ack| ack.value.cluster == *id).cloned().collect();
+    ClusterSeed {
         id: id.clone(),
         settings: settings.clusters.get(id).cloned().unwrap_or_default(),
         mode: settings.mode,
-        seen_once: settings.seen_once,
+        one_shot: settings.one_shot,
         guards: settings.guards,
         playbooks: Arc::clone(playbooks),
-        ledger: Ledger::open(mine, &acks, now),
+        ledger: ActionLedger::open(reservations, &acks, now),
         last_incident: saved.last_incident.get(id).copied().unwrap_or(0),
         incidents: saved.incidents.get(id).cloned().unwrap_or_default(),
-        left: saved.left.get(id).cloned().unwrap_or_default(),
+        unresolved: saved.unresolved.get(id).cloned().unwrap_or_default(),
         harm: saved.harm.get(id).cloned(),
         last_run: saved.last_run.get(id).copied().unwrap_or(0),
         pause: saved.pauses.get(id).cloned(),
@@ -279,28 +313,29 @@ fn seed(id: &ClusterId, settings: &Settings, playbooks: &Arc<[Arc<Playbook>]>, s
     }
 }
 
-/// The clusters, in the order of their names, with indexes for what every turn needs. With hundreds of clusters, a turn
-/// must not visit each.
-struct Slots {
+/// The clusters, sorted by name, with indexes for what every poll needs. With hundreds of clusters, a poll must not
+/// visit each.
+struct ClusterSlots {
     names: Vec<ClusterId>,
-    clusters: Vec<Cluster>,
-    /// When each cluster is judged next ([`Cluster::wake_at`]). `wakes` has the same times, the next one first.
-    wake_at: Vec<Tick>,
-    wakes: BTreeSet<(Tick, usize)>,
-    /// Clusters in which a step is under way or was reserved ([`Cluster::has_acted`]). Other clusters may have to wait
-    /// for them.
-    acted: BTreeSet<usize>,
+    clusters: Vec<ClusterEngine>,
+    /// When each cluster is evaluated next ([`ClusterEngine::wake_at`]). `wake_queue` has the same times, earliest
+    /// first.
+    wake_at: Vec<MonotonicTime>,
+    wake_queue: BTreeSet<(MonotonicTime, usize)>,
+    /// Clusters in which a step is under way or was reserved ([`ClusterEngine::has_acted`]). Other clusters may have to
+    /// wait for them.
+    with_actions: BTreeSet<usize>,
 }
 
-impl Slots {
-    /// From the clusters in the order of their names.
-    fn new(clusters: impl Iterator<Item = Cluster>) -> Slots {
-        let clusters: Vec<Cluster> = clusters.collect();
-        let wake_at: Vec<Tick> = clusters.iter().map(Cluster::wake_at).collect();
-        Slots {
+impl ClusterSlots {
+    /// `clusters` must be sorted by name.
+    fn new(clusters: impl Iterator<Item = ClusterEngine>) -> ClusterSlots {
+        let clusters: Vec<ClusterEngine> = clusters.collect();
+        let wake_at: Vec<MonotonicTime> = clusters.iter().map(ClusterEngine::wake_at).collect();
+        ClusterSlots {
             names: clusters.iter().map(|cluster| cluster.id().clone()).collect(),
-            wakes: wake_at.iter().copied().zip(0..).collect(),
-            acted: (0..clusters.len()).filter(|&at| clusters[at].has_acted()).collect(),
+            wake_queue: wake_at.iter().copied().zip(0..).collect(),
+            with_actions: (0..clusters.len()).filter(|&index| clusters[index].has_acted()).collect(),
             wake_at,
             clusters,
         }
@@ -310,128 +345,128 @@ impl Slots {
         self.names.binary_search(name).ok()
     }
 
-    fn all(&self) -> Range<usize> {
+    fn indexes(&self) -> Range<usize> {
         0..self.clusters.len()
     }
 
-    /// The clusters to judge at this time, in order.
-    fn due(&self, now: Tick) -> Vec<usize> {
-        let mut due: Vec<usize> = self.wakes.range(..=(now, usize::MAX)).map(|(_, at)| *at).collect();
+    /// Returns the clusters to evaluate at this time, in order.
+    fn due(&self, now: MonotonicTime) -> Vec<usize> {
+        let mut due: Vec<usize> = self.wake_queue.range(..=(now, usize::MAX)).map(|(_, index)| *index).collect();
         due.sort_unstable();
         due
     }
 
-    /// The only way to change a cluster: it keeps the indexes up to date.
-    fn change<T>(&mut self, at: usize, how: impl FnOnce(&mut Cluster) -> T) -> T {
-        let cluster = &mut self.clusters[at];
-        let done = how(cluster);
-        let (wake_at, before) = (cluster.wake_at(), self.wake_at[at]);
-        if wake_at != before {
-            self.wakes.remove(&(before, at));
-            self.wakes.insert((wake_at, at));
-            self.wake_at[at] = wake_at;
+    /// Mutates a cluster and keeps the indexes up to date. All changes must go through this method.
+    fn update<T>(&mut self, index: usize, mutate: impl FnOnce(&mut ClusterEngine) -> T) -> T {
+        let cluster = &mut self.clusters[index];
+        let result = mutate(cluster);
+        let (wake_at, previous) = (cluster.wake_at(), self.wake_at[index]);
+        if wake_at != previous {
+            self.wake_queue.remove(&(previous, index));
+            self.wake_queue.insert((wake_at, index));
+            self.wake_at[index] = wake_at;
         }
         if cluster.has_acted() {
-            self.acted.insert(at);
+            self.with_actions.insert(index);
         } else {
-            self.acted.remove(&at);
+            self.with_actions.remove(&index);
         }
-        done
+        result
     }
 }
 
-/// The cluster that answered last, and when another cluster last answered. That is enough to know for each cluster
-/// whether any *other* cluster answers.
+/// The cluster that responded last, and when another cluster last responded. That is enough to know for each cluster
+/// whether any *other* cluster responds.
 #[derive(Default)]
-struct LastAnswers {
-    last: Option<(usize, Tick)>,
-    other: Option<Tick>,
+struct LastResponses {
+    last: Option<(usize, MonotonicTime)>,
+    last_other_at: Option<MonotonicTime>,
 }
 
-impl LastAnswers {
-    fn heard(&mut self, cluster: usize, at: Tick) {
-        if let Some((last, before)) = self.last
+impl LastResponses {
+    fn record(&mut self, cluster: usize, at: MonotonicTime) {
+        if let Some((last, previous_at)) = self.last
             && last != cluster
         {
-            self.other = Some(before);
+            self.last_other_at = Some(previous_at);
         }
         self.last = Some((cluster, at));
     }
 
-    /// When any cluster except this one last answered.
-    fn beside(&self, cluster: usize) -> Option<Tick> {
+    /// Returns when any cluster except this one last responded.
+    fn last_except(&self, cluster: usize) -> Option<MonotonicTime> {
         let (last, at) = self.last?;
-        if last == cluster { self.other } else { Some(at) }
+        if last == cluster { self.last_other_at } else { Some(at) }
     }
 }
 
-/// Answers to commands for several clusters, kept until each cluster has answered.
+/// Collects the replies to multi-cluster commands until every cluster has replied.
 #[derive(Default)]
-struct Desk {
-    /// By the command's number: how many clusters have not answered yet, and the answers so far.
-    owed: BTreeMap<u64, (usize, Vec<Reply>)>,
-    replies: Vec<(u64, Reply)>,
+struct ReplyAggregator {
+    /// By command ID: how many clusters have not replied yet, and the replies so far.
+    pending: BTreeMap<u64, (usize, Vec<CommandReply>)>,
+    replies: Vec<(u64, CommandReply)>,
 }
 
-impl Desk {
+impl ReplyAggregator {
     fn is_empty(&self) -> bool {
         self.replies.is_empty()
     }
 
-    fn refuse(&mut self, id: u64, why: String) {
-        self.replies.push((id, Reply::Refused(why)));
+    fn refuse(&mut self, id: u64, reason: String) {
+        self.replies.push((id, CommandReply::Refused(reason)));
     }
 
-    /// Expects answers from this many clusters. With a single cluster, its answer is passed on directly.
+    /// Expects replies from this many clusters. The reply of a single cluster is passed on directly.
     fn expect(&mut self, id: u64, clusters: usize) {
         match clusters {
             0 => self.refuse(id, "no cluster is configured".to_owned()),
             1 => {}
-            _ => drop(self.owed.insert(id, (clusters, Vec::new()))),
+            _ => drop(self.pending.insert(id, (clusters, Vec::new()))),
         }
     }
 
-    fn take(&mut self) -> Option<Vec<(u64, Reply)>> {
+    fn take(&mut self) -> Option<Vec<(u64, CommandReply)>> {
         (!self.replies.is_empty()).then(|| std::mem::take(&mut self.replies))
     }
 
-    /// Holds answers back until every cluster has answered.
-    fn gather(&mut self, replies: Vec<(u64, Reply)>) -> Vec<(u64, Reply)> {
-        let mut whole = Vec::new();
+    /// Holds replies back until every cluster has replied.
+    fn aggregate(&mut self, replies: Vec<(u64, CommandReply)>) -> Vec<(u64, CommandReply)> {
+        let mut complete = Vec::new();
         for (id, reply) in replies {
-            match self.owed.get_mut(&id) {
-                None => whole.push((id, reply)),
-                Some((owed, answers)) => {
-                    answers.push(reply);
-                    *owed -= 1;
-                    if *owed == 0
-                        && let Some((_, answers)) = self.owed.remove(&id)
+            match self.pending.get_mut(&id) {
+                None => complete.push((id, reply)),
+                Some((remaining, collected)) => {
+                    collected.push(reply);
+                    *remaining -= 1;
+                    if *remaining == 0
+                        && let Some((_, collected)) = self.pending.remove(&id)
                     {
-                        whole.push((id, all(answers)));
+                        complete.push((id, merge_replies(collected)));
                     }
                 }
             }
         }
-        whole
+        complete
     }
 }
 
-/// Merges several answers into one. One refusal makes it a refusal; otherwise one success makes it a success.
-fn all(answers: Vec<Reply>) -> Reply {
+/// Merges several replies into one. One refusal makes it a refusal; otherwise one success makes it a success.
+fn merge_replies(replies: Vec<CommandReply>) -> CommandReply {
     let (mut refused, mut done, mut nothing) = (Vec::new(), Vec::new(), Vec::new());
-    for answer in answers {
-        match answer {
-            Reply::Refused(text) => refused.push(text),
-            Reply::Done(text) => done.push(text),
-            Reply::Nothing(text) => nothing.push(text),
-            other => return other,
+    for reply in replies {
+        match reply {
+            CommandReply::Refused(text) => refused.push(text),
+            CommandReply::Done(text) => done.push(text),
+            CommandReply::NothingToDo(text) => nothing.push(text),
+            reply => return reply,
         }
     }
-    let words = |texts: Vec<String>| texts.join("; ");
+    let join = |texts: Vec<String>| texts.join("; ");
     match (refused.is_empty(), done.is_empty()) {
-        (false, _) => Reply::Refused(words(refused.into_iter().chain(done).collect())),
-        (true, false) => Reply::Done(words(done)),
-        (true, true) => Reply::Nothing(words(nothing)),
+        (false, _) => CommandReply::Refused(join(refused.into_iter().chain(done).collect())),
+        (true, false) => CommandReply::Done(join(done)),
+        (true, true) => CommandReply::NothingToDo(join(nothing)),
     }
 }
 
@@ -440,18 +475,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whether_anybody_else_answers_is_told_as_by_a_look_at_every_cluster() {
-        let (mut answers, mut each) = (LastAnswers::default(), BTreeMap::new());
-        let mut chance = 1_u64;
+    fn last_response_of_other_clusters_matches_a_full_scan() {
+        let (mut responses, mut by_cluster) = (LastResponses::default(), BTreeMap::new());
+        let mut rng_state = 1_u64;
         for now in 1..2_000 {
-            chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let cluster = (chance >> 60) as usize % 5;
-            for one in 0..5 {
-                let others = each.iter().filter(|(other, _)| **other != one).map(|(_, at)| *at);
-                assert_eq!(answers.beside(one), others.max(), "cluster {one} at {now}");
+            rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let cluster = (rng_state >> 60) as usize % 5;
+            for excluded in 0..5 {
+                let others = by_cluster.iter().filter(|(index, _)| **index != excluded).map(|(_, at)| *at);
+                assert_eq!(responses.last_except(excluded), others.max(), "cluster {excluded} at {now}");
             }
-            answers.heard(cluster, Tick(now));
-            each.insert(cluster, Tick(now));
+            responses.record(cluster, MonotonicTime(now));
+            by_cluster.insert(cluster, MonotonicTime(now));
         }
     }
 }

@@ -1,597 +1,660 @@
 //! Incidents: one for each cause, however often the cause returns and however many nodes it affects.
 //!
-//! Findings are known at once, and every decision uses only them. An incident groups them for people:
+//! Findings are known immediately, and every decision uses only them. An incident groups them for operators:
 //!
 //! - **Findings belong together** when one explains the other. The *root* is the finding that no other finding
-//!   explains. Of several, the one that explains most outages comes first, then the lowest part, then the earliest. If
-//!   an incident has split into parts, the part that reaches the highest layer has the root, because users notice that
-//!   part.
-//! - **An incident remembers its findings** for ten minutes. A finding that returns is part of the same incident. If
-//!   that incident was over, it opens again under its old name. The same applies to the same root on another node. A
-//!   cause that keeps returning stays the root in between.
-//! - **A warning stays the root while its effect lasts**, for ten minutes after its own end. A kill frees memory, and a
-//!   burst on a disk ends by itself: nobody has repaired that. A loss that has ended gives way to what is left.
+//!   explains. Of several, the one that explains most outages comes first, then the lowest component, then the
+//!   earliest. If an incident has split into groups, the group that reaches the highest layer has the root, because
+//!   users notice that group.
+//! - **An incident remembers its findings** for ten minutes. A recurring finding is part of the same incident. If that
+//!   incident was closed, it reopens under its old ID. The same applies to the same root on another node. A recurring
+//!   cause stays the root in between.
+//! - **A warning stays the root while its effect lasts**, for ten minutes after its own end. An OOM kill frees memory,
+//!   and an I/O burst ends by itself: neither was repaired. A failure that has ended yields to the remaining findings.
 //! - **An incident stays open between OOM kills**, while the last kill is still reported.
 //! - **A change is written to the journal when it has lasted for five seconds.** By then defib has seen the findings
 //!   that follow from one cause, and knows whether its own network is down. The end of an incident, and an incident
-//!   that defib acts on, are written at once.
+//!   that defib acts on, are written immediately.
 //! - **A finding that is open only because nothing newer is known** is no longer a cause if something contradicts it:
-//!   see [`Open::doubted`].
-//! - **A finding that is new after a step of defib is an incident of its own**, at once. defib may have caused it, so
-//!   it is never counted as part of an earlier incident.
+//!   see [`FindingGraph::contradicted`].
+//! - **A finding that appears after one of defib's steps opens a separate incident** immediately. defib may have caused
+//!   it, so it is never counted as part of an earlier incident.
 //!
-//! Left out: what is done about it. Playbooks, limits and escalations belong to a node's findings. The memory of an
-//! incident ends with the process. Which incidents are open is read from the journal.
+//! Does not decide on repairs: playbooks, limits and escalations belong to a node's findings. An incident's history
+//! ends with the process; the open incidents are restored from the journal.
 
-mod open;
-mod words;
+mod graph;
+mod messages;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use self::open::Open;
-pub(crate) use self::open::{Places, Sign};
+pub use self::graph::FindingGraph;
+pub(crate) use self::graph::{CausalNode, ClusterTopology};
 
-use self::words::{UNVERIFIABLE, changes, record};
+use self::messages::{UNVERIFIABLE_MESSAGE, describe_changes, incident_record};
 use crate::diagnosis::{self, Component, map};
-use crate::finding::{Class, FindingKey, Layer};
-use crate::record::{IncidentState, Record};
+use crate::finding::{FindingKey, Severity, StackLayer};
+use crate::record::{IncidentState, JournalRecord};
 use crate::saved::OpenIncident;
-use crate::time::{Moment, Tick};
+use crate::time::{MonotonicTime, SignedMonotonicTime};
 
-/// A change is written when it has lasted this long. If defib's own network is down, every node stops answering within
-/// 1.2 s, and 1.8 s later defib knows that no network check address answers.
-const WRITTEN_AFTER: Duration = Duration::from_secs(5);
+/// A change is written when it has lasted this long. If defib's own network is down, every node stops responding within
+/// 1.2 s, and 1.8 s later defib knows that no network check address responds.
+const WRITE_DELAY: Duration = Duration::from_secs(5);
 
 /// A finding that returns within this time, or appears on another node within it, has the same cause. A kubelet waits
 /// up to 5 minutes before it starts a container again.
-const REMEMBERED_FOR: Duration = Duration::from_secs(10 * 60);
+const RECURRENCE_WINDOW: Duration = Duration::from_secs(10 * 60);
 
-/// A cause that opened this often keeps returning.
-const KEEPS_RETURNING: u32 = 3;
+/// A cause that opened this often is recurring.
+const RECURRENCE_THRESHOLD: u32 = 3;
 
-/// One incident.
+/// A group of findings with one root cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incident {
     /// Its ID, such as `I-7`; unique within its cluster, over all processes that write one journal.
     pub id: String,
     /// When it last opened.
-    pub opened: Tick,
-    /// Its root. A root that keeps returning may be closed at the moment.
+    pub opened_at: MonotonicTime,
+    /// The root cause. A recurring root may currently be closed.
     pub root: FindingKey,
     /// Its open findings.
     pub findings: BTreeSet<FindingKey>,
-    /// Its state.
     pub state: IncidentState,
     /// How often it has opened.
-    pub times: u32,
+    pub open_count: u32,
     /// When it first opened.
-    pub first: Tick,
+    pub first_opened_at: MonotonicTime,
 }
 
-/// The incidents of one cluster: [`Incidents::gather`] the findings, then [`Incidents::write`] what changed.
+/// The incidents of one cluster: [`IncidentTracker::group_findings`] the findings, then
+/// [`IncidentTracker::take_records`] what changed.
 #[derive(Clone, Debug, Default)]
-pub struct Incidents {
+pub struct IncidentTracker {
     /// The open incidents and the remembered ones, the oldest first.
-    known: Vec<Known>,
-    /// When findings were last gathered.
-    gathered: Tick,
+    tracked: Vec<TrackedIncident>,
+    /// When findings were last grouped.
+    grouped_at: MonotonicTime,
     /// Incidents that an earlier process left open and that this process has not seen yet.
-    left: Vec<OpenIncident>,
-    /// Those of them for which the journal already says that their state is unknown.
+    inherited: Vec<OpenIncident>,
+    /// The IDs of inherited incidents that the journal already records as unverifiable.
     unverifiable: BTreeSet<String>,
     /// The number of the newest incident.
-    last: u64,
+    last_number: u64,
     /// Records of incidents that became part of another one, still to be written.
-    merged: Vec<Record>,
+    merged: Vec<JournalRecord>,
     /// The input of the last grouping: the open findings, and the run that may be to blame, with its time.
-    last_seen: Option<(Open, Option<(String, Tick)>)>,
+    last_input: Option<(FindingGraph, Option<(String, MonotonicTime)>)>,
 }
 
-/// An incident and what is remembered of it.
+/// An incident and its history.
 #[derive(Clone, Debug)]
-struct Known {
+struct TrackedIncident {
     /// The current state. An incident that is over has no findings and is closed.
-    is: Incident,
-    /// The state that was last written; `None`: nothing since it opened.
+    current: Incident,
+    /// The state that was last written; `None` if nothing was written since the incident opened.
     written: Option<Incident>,
-    /// Since when the two differ.
-    differs_since: Option<Tick>,
-    /// defib acts on it, so it is written at once.
+    /// Since when the current state differs from the written one.
+    dirty_since: Option<MonotonicTime>,
+    /// defib acts on the incident, so it is written immediately.
     urgent: bool,
     /// The run after whose step it appeared.
-    after: Option<String>,
+    after_run: Option<String>,
     /// An earlier process opened it, so its duration is not known here.
     inherited: bool,
     /// All its findings, including closed ones. Bounded by the cluster's rules and nodes.
-    had: BTreeMap<FindingKey, Had>,
+    history: BTreeMap<FindingKey, FindingHistory>,
 }
 
-/// A finding of an incident.
+/// The history of one finding within an incident.
 #[derive(Clone, Copy, Debug, Default)]
-struct Had {
+struct FindingHistory {
     /// When it was last part of the incident.
-    at: Tick,
+    last_seen: MonotonicTime,
     /// How often it joined the incident.
-    times: u32,
+    join_count: u32,
 }
 
 /// A step of defib that may be to blame for new findings.
 #[derive(Clone, Copy, Debug)]
-pub struct Act<'a> {
-    /// Its run.
+pub struct SuspectStep<'a> {
     pub run: &'a str,
     /// Findings that began before this time are not caused by the step.
-    pub since: Tick,
+    pub since: MonotonicTime,
 }
 
-impl Incidents {
+impl IncidentTracker {
     /// Starts with the number after the last one that was ever used, and with the incidents that were open.
     #[must_use]
-    pub fn restored(last: u64, left: Vec<OpenIncident>) -> Incidents {
-        Incidents { left, last, ..Incidents::default() }
+    pub fn restore(last_number: u64, inherited: Vec<OpenIncident>) -> IncidentTracker {
+        IncidentTracker { inherited, last_number, ..IncidentTracker::default() }
     }
 
     /// Continues the numbers of a renamed cluster. If it has no incidents of its own, it takes the open ones, too.
-    pub fn inherit(&mut self, last: u64, left: Vec<OpenIncident>) {
-        self.last = self.last.max(last);
-        if self.known.is_empty() {
-            self.left = left;
+    pub fn inherit(&mut self, last_number: u64, inherited: Vec<OpenIncident>) {
+        self.last_number = self.last_number.max(last_number);
+        if self.tracked.is_empty() {
+            self.inherited = inherited;
         }
     }
 
     /// Forgets all observations. The open incidents are kept as after a restart of defib.
-    pub fn begin_anew(&mut self) {
-        let mut left = std::mem::take(&mut self.left);
-        left.extend(self.known.iter().filter(|one| one.is_open() && one.written.is_some()).map(|one| {
-            let Incident { id, root, findings, .. } = &one.is;
-            OpenIncident { id: id.clone(), root: root.clone(), findings: findings.clone() }
-        }));
-        *self = Incidents::restored(self.last, left);
+    pub fn reset(&mut self) {
+        let mut inherited = std::mem::take(&mut self.inherited);
+        inherited.extend(self.tracked.iter().filter(|tracked| tracked.is_open() && tracked.written.is_some()).map(
+            |tracked| {
+                let Incident { id, root, findings, .. } = &tracked.current;
+                OpenIncident { id: id.clone(), root: root.clone(), findings: findings.clone() }
+            },
+        ));
+        *self = IncidentTracker::restore(self.last_number, inherited);
     }
 
     /// The open incidents, the oldest first.
     #[must_use]
-    pub fn open(&self) -> Vec<Incident> {
-        let mut open: Vec<_> = self.known.iter().filter(|one| one.is_open()).map(|one| one.is.clone()).collect();
-        open.sort_by(|a, b| (a.opened, &a.id).cmp(&(b.opened, &b.id)));
+    pub fn open_incidents(&self) -> Vec<Incident> {
+        let mut open: Vec<_> =
+            self.tracked.iter().filter(|tracked| tracked.is_open()).map(|tracked| tracked.current.clone()).collect();
+        open.sort_by(|a, b| (a.opened_at, &a.id).cmp(&(b.opened_at, &b.id)));
         open
     }
 
     /// How many outages ended in the last ten minutes.
     #[must_use]
-    pub fn outages_over(&self, now: Tick) -> u32 {
-        let over = |one: &Known| {
-            let outages = one.had.iter().filter(|(key, had)| {
-                let outage = diagnosis::rule(key.rule).is_some_and(|rule| rule.class == Class::Outage);
-                outage && !one.is.findings.contains(key) && now.since(had.at) <= REMEMBERED_FOR
+    pub fn recent_outage_count(&self, now: MonotonicTime) -> u32 {
+        let ended_outages = |tracked: &TrackedIncident| {
+            let outages = tracked.history.iter().filter(|(key, history)| {
+                let is_outage = diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class == Severity::Outage);
+                is_outage
+                    && !tracked.current.findings.contains(key)
+                    && now.since(history.last_seen) <= RECURRENCE_WINDOW
             });
-            outages.map(|(_, had)| had.times).max().unwrap_or_default()
+            outages.map(|(_, history)| history.join_count).max().unwrap_or_default()
         };
-        self.known.iter().map(over).sum()
+        self.tracked.iter().map(ended_outages).sum()
     }
 
     /// When the next change will have lasted long enough to be written.
     #[must_use]
-    pub fn wake_at(&self) -> Option<Tick> {
-        self.known.iter().filter_map(|one| one.differs_since).min().map(|since| since + WRITTEN_AFTER)
+    pub fn wake_at(&self) -> Option<MonotonicTime> {
+        self.tracked.iter().filter_map(|tracked| tracked.dirty_since).min().map(|since| since + WRITE_DELAY)
     }
 
-    /// Marks the incident of a finding to be written at once, because defib acts on it. Returns the incident's ID.
-    pub fn act(&mut self, key: &FindingKey) -> Option<String> {
-        let one = self.known.iter_mut().find(|one| one.is.findings.contains(key))?;
-        one.urgent = true;
-        Some(one.is.id.clone())
+    /// Marks a finding's incident to be written immediately, because defib acts on it. Returns the incident's ID.
+    pub fn mark_urgent(&mut self, key: &FindingKey) -> Option<String> {
+        let tracked = self.tracked.iter_mut().find(|tracked| tracked.current.findings.contains(key))?;
+        tracked.urgent = true;
+        Some(tracked.current.id.clone())
     }
 
-    /// Groups the open findings. `act`: the step of defib that is under way or being verified.
-    pub fn gather(&mut self, open: &Open, act: Option<Act<'_>>, now: Tick) {
-        let by = act.map(|act| (act.run, act.since));
-        let same = |(seen, then): &(Open, Option<(String, Tick)>)| {
-            seen == open && then.as_ref().map(|(run, since)| (run.as_str(), *since)) == by
+    /// Groups the open findings into incidents. `step` is the step that is running or being verified.
+    pub fn group_findings(&mut self, graph: &FindingGraph, step: Option<SuspectStep<'_>>, now: MonotonicTime) {
+        let suspect = step.map(|step| (step.run, step.since));
+        let is_unchanged = |(last_graph, last_step): &(FindingGraph, Option<(String, MonotonicTime)>)| {
+            last_graph == graph && last_step.as_ref().map(|(run, since)| (run.as_str(), *since)) == suspect
         };
-        // Most polls bring no news. But a root that is closed may be forgotten after a while, so that needs a new
-        // grouping.
-        if self.last_seen.as_ref().is_some_and(same) && self.known.iter().all(Known::has_its_root) {
-            return self.goes_on(now);
+        // Most polls change nothing. But a closed root may expire after a while, which requires regrouping.
+        if self.last_input.as_ref().is_some_and(is_unchanged)
+            && self.tracked.iter().all(TrackedIncident::is_root_current)
+        {
+            return self.refresh_timestamps(now);
         }
-        self.last_seen = Some((open.clone(), by.map(|(run, since)| (run.to_owned(), since))));
-        self.take_up(open, now);
-        let before = self.look_again(now);
-        let findings = self.known.iter_mut().flat_map(|one| std::mem::take(&mut one.is.findings));
-        let kills: BTreeSet<FindingKey> = findings.filter(is_kill).collect();
-        let alone = self.alone(open, act, before);
-        for group in groups_from(open, |key| hurts(key) || kills.contains(key), |key| !alone.contains(key)) {
-            self.place(group, open, None, (before, now));
+        self.last_input = Some((graph.clone(), suspect.map(|(run, since)| (run.to_owned(), since))));
+        self.resume_inherited(graph, now);
+        let previous = self.prune_expired(now);
+        let findings = self.tracked.iter_mut().flat_map(|tracked| std::mem::take(&mut tracked.current.findings));
+        let oom_kills: BTreeSet<FindingKey> = findings.filter(is_oom_kill).collect();
+        let after_step = self.findings_after_step(graph, step, previous);
+        for group in
+            causal_groups_from(graph, |key| is_failure(key) || oom_kills.contains(key), |key| !after_step.contains(key))
+        {
+            self.assign_group(group, graph, None, (previous, now));
         }
-        let after = act.map_or("", |act| act.run);
-        for group in groups(open, |key| alone.contains(key)) {
-            self.place(group, open, Some(after), (before, now));
+        let run = step.map_or("", |step| step.run);
+        for group in causal_groups(graph, |key| after_step.contains(key)) {
+            self.assign_group(group, graph, Some(run), (previous, now));
         }
-        for one in self.known.iter_mut().filter(|one| !one.is.findings.is_empty()) {
-            for key in &one.is.findings {
-                let had = one.had.entry(key.clone()).or_default();
-                had.times += u32::from(had.times == 0 || had.at < before);
-                had.at = now;
+        for tracked in self.tracked.iter_mut().filter(|tracked| !tracked.current.findings.is_empty()) {
+            for key in &tracked.current.findings {
+                let history = tracked.history.entry(key.clone()).or_default();
+                history.join_count += u32::from(history.join_count == 0 || history.last_seen < previous);
+                history.last_seen = now;
             }
-            one.find_root(open, now);
+            tracked.update_root(graph, now);
         }
     }
 
-    /// Forgets incidents that had been over for long at the previous look, and returns the time of that look.
-    fn look_again(&mut self, now: Tick) -> Tick {
-        let before = std::mem::replace(&mut self.gathered, now);
-        self.known.retain(|one| one.had.values().any(|had| before.since(had.at) <= REMEMBERED_FOR));
-        before
+    /// Drops incidents that had expired at the previous grouping, and returns the time of that grouping.
+    fn prune_expired(&mut self, now: MonotonicTime) -> MonotonicTime {
+        let previous = std::mem::replace(&mut self.grouped_at, now);
+        self.tracked.retain(|tracked| {
+            tracked.history.values().any(|history| previous.since(history.last_seen) <= RECURRENCE_WINDOW)
+        });
+        previous
     }
 
     /// Updates the times when the same findings are open as before.
-    fn goes_on(&mut self, now: Tick) {
-        self.look_again(now);
-        for one in &mut self.known {
-            for key in &one.is.findings {
-                if let Some(had) = one.had.get_mut(key) {
-                    had.at = now;
+    fn refresh_timestamps(&mut self, now: MonotonicTime) {
+        self.prune_expired(now);
+        for tracked in &mut self.tracked {
+            for key in &tracked.current.findings {
+                if let Some(history) = tracked.history.get_mut(key) {
+                    history.last_seen = now;
                 }
             }
         }
     }
 
-    /// The findings that appeared after a step of defib, now or earlier.
-    fn alone(&self, open: &Open, act: Option<Act<'_>>, before: Tick) -> BTreeSet<FindingKey> {
-        let alone = |key: &&FindingKey| match self.known.iter().find(|one| one.knows(key, before)) {
-            Some(one) => one.after.is_some(),
-            None => act.is_some_and(|act| open.began(key) >= Some(Moment::from(act.since))),
-        };
-        open.keys().filter(|key| hurts(key)).filter(alone).cloned().collect()
+    /// Returns the findings that appeared after one of defib's steps, now or earlier.
+    fn findings_after_step(
+        &self,
+        graph: &FindingGraph,
+        step: Option<SuspectStep<'_>>,
+        previous: MonotonicTime,
+    ) -> BTreeSet<FindingKey> {
+        let is_after_step =
+            |key: &&FindingKey| match self.tracked.iter().find(|tracked| tracked.had_recently(key, previous)) {
+                Some(tracked) => tracked.after_run.is_some(),
+                None => step.is_some_and(|step| graph.onset(key) >= Some(SignedMonotonicTime::from(step.since))),
+            };
+        graph.keys().filter(|key| is_failure(key)).filter(is_after_step).cloned().collect()
     }
 
     /// Finds the incident to which these findings belong, or opens one.
-    fn place(&mut self, group: BTreeSet<FindingKey>, open: &Open, after: Option<&str>, (before, now): (Tick, Tick)) {
-        let Some(root) = root(&group, open) else { return };
-        let since = open.get(&root).copied().unwrap_or(now);
-        let ours = |one: &Known| {
-            let apart = since.since(one.is.opened).max(one.is.opened.since(since));
-            let spreads = one.is.root.rule == root.rule && apart <= REMEMBERED_FOR;
-            one.after.is_some() == after.is_some() && (spreads || group.iter().any(|key| one.knows(key, before)))
+    fn assign_group(
+        &mut self,
+        group: BTreeSet<FindingKey>,
+        graph: &FindingGraph,
+        after: Option<&str>,
+        (previous, now): (MonotonicTime, MonotonicTime),
+    ) {
+        let Some(root) = find_root(&group, graph) else { return };
+        let since = graph.get(&root).copied().unwrap_or(now);
+        let matches_group = |tracked: &TrackedIncident| {
+            let gap = since.since(tracked.current.opened_at).max(tracked.current.opened_at.since(since));
+            let spreads = tracked.current.root.rule == root.rule && gap <= RECURRENCE_WINDOW;
+            tracked.after_run.is_some() == after.is_some()
+                && (spreads || group.iter().any(|key| tracked.had_recently(key, previous)))
         };
-        let (mut ours, others): (Vec<_>, Vec<_>) = std::mem::take(&mut self.known).into_iter().partition(ours);
-        self.known = others;
+        let (mut matching, others): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.tracked).into_iter().partition(matches_group);
+        self.tracked = others;
         // An open incident keeps its ID first, then the oldest.
-        ours.sort_by_key(|one| !one.is_open());
-        let mut ours = ours.into_iter();
-        let mut one = ours.next().unwrap_or_else(|| {
-            self.last += 1;
-            Known::new(format!("I-{}", self.last), root, after, now)
+        matching.sort_by_key(|tracked| !tracked.is_open());
+        let mut matching = matching.into_iter();
+        let mut tracked = matching.next().unwrap_or_else(|| {
+            self.last_number += 1;
+            TrackedIncident::new(format!("I-{}", self.last_number), root, after, now)
         });
-        for other in ours {
-            self.merged.extend(other.part_of(&one.is.id, now));
-            one.take(other);
+        for duplicate in matching {
+            self.merged.extend(duplicate.merge_record(&tracked.current.id, now));
+            tracked.merge(duplicate);
         }
-        one.is.findings.extend(group);
-        if one.is.state == IncidentState::Closed {
-            one.is = Incident { opened: now, state: IncidentState::Open, times: one.is.times + 1, ..one.is };
-            (one.written, one.differs_since) = (None, None);
+        tracked.current.findings.extend(group);
+        if tracked.current.state == IncidentState::Closed {
+            tracked.current = Incident {
+                opened_at: now,
+                state: IncidentState::Open,
+                open_count: tracked.current.open_count + 1,
+                ..tracked.current
+            };
+            (tracked.written, tracked.dirty_since) = (None, None);
         }
-        self.known.push(one);
-        self.known.sort_by_key(|one| one.is.first);
+        self.tracked.push(tracked);
+        self.tracked.sort_by_key(|tracked| tracked.current.first_opened_at);
     }
 
-    /// Returns the records to write. `state` says what is being done about an incident. `may_last`: whether a finding
-    /// that is not open may still be present, as far as is known. `once`: this is a single look, so nothing waits.
-    pub fn write(
+    /// Returns the records to write. `state` returns an incident's repair state. `may_persist` tells whether a finding
+    /// that is not open may still be present. `one_shot` is set for a one-shot check, which writes without delay.
+    pub fn take_records(
         &mut self,
-        now: Tick,
-        once: bool,
-        state: impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
-        may_last: impl Fn(&FindingKey) -> bool,
-    ) -> Vec<Record> {
+        now: MonotonicTime,
+        one_shot: bool,
+        state_of: impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
+        may_persist: impl Fn(&FindingKey) -> bool,
+    ) -> Vec<JournalRecord> {
         let mut records = std::mem::take(&mut self.merged);
-        self.write_left(&state, may_last, &mut records);
-        for one in self.known.iter_mut().filter(|one| one.is.state != IncidentState::Closed) {
-            if one.is.findings.is_empty() {
+        self.write_inherited(&state_of, may_persist, &mut records);
+        for tracked in self.tracked.iter_mut().filter(|tracked| tracked.current.state != IncidentState::Closed) {
+            if tracked.current.findings.is_empty() {
                 // It was open, if only for a moment.
-                records.extend(one.written.is_none().then(|| record(&one.is, one.opening())));
-                one.is.state = IncidentState::Closed;
-                records.push(record(&one.is, format!("over after {}", one.lasted(now))));
-                (one.differs_since, one.urgent) = (None, false);
+                records.extend(
+                    tracked.written.is_none().then(|| incident_record(&tracked.current, tracked.opening_message())),
+                );
+                tracked.current.state = IncidentState::Closed;
+                records
+                    .push(incident_record(&tracked.current, format!("over after {}", tracked.describe_duration(now))));
+                (tracked.dirty_since, tracked.urgent) = (None, false);
                 continue;
             }
-            one.is.state = state(&one.is.id, &one.is.findings);
-            if one.written.as_ref() == Some(&one.is) {
-                one.differs_since = None;
+            tracked.current.state = state_of(&tracked.current.id, &tracked.current.findings);
+            if tracked.written.as_ref() == Some(&tracked.current) {
+                tracked.dirty_since = None;
                 continue;
             }
-            let since = *one.differs_since.get_or_insert(now);
+            let since = *tracked.dirty_since.get_or_insert(now);
             // An incident that was open before a restart of defib counts as new.
             let state =
-                one.written.as_ref().map(|written| written.state).filter(|state| *state != IncidentState::Closed);
-            let acts = state.unwrap_or(IncidentState::Open) != one.is.state;
-            // While a repair is under way, people read the incident to see what it is for.
-            let repairs = matches!(one.is.state, IncidentState::Recovering | IncidentState::Verifying);
-            let moved = repairs && one.written.as_ref().is_some_and(|written| written.root != one.is.root);
-            if once || one.urgent || acts || moved || now.since(since) >= WRITTEN_AFTER {
-                let text = one.written.as_ref().map_or_else(|| one.opening(), |written| changes(written, &one.is));
-                records.push(record(&one.is, text));
-                (one.written, one.differs_since, one.urgent) = (Some(one.is.clone()), None, false);
+                tracked.written.as_ref().map(|written| written.state).filter(|state| *state != IncidentState::Closed);
+            let state_changed = state.unwrap_or(IncidentState::Open) != tracked.current.state;
+            // During a repair, operators read the incident to see what the repair is for.
+            let is_repairing = matches!(tracked.current.state, IncidentState::Recovering | IncidentState::Verifying);
+            let root_changed =
+                is_repairing && tracked.written.as_ref().is_some_and(|written| written.root != tracked.current.root);
+            if one_shot || tracked.urgent || state_changed || root_changed || now.since(since) >= WRITE_DELAY {
+                let text = tracked
+                    .written
+                    .as_ref()
+                    .map_or_else(|| tracked.opening_message(), |written| describe_changes(written, &tracked.current));
+                records.push(incident_record(&tracked.current, text));
+                (tracked.written, tracked.dirty_since, tracked.urgent) = (Some(tracked.current.clone()), None, false);
             }
         }
         records
     }
 
     /// Continues the incidents of an earlier process under their old IDs, if one of their findings is open again.
-    fn take_up(&mut self, open: &Open, now: Tick) {
-        let seen = |one: &OpenIncident| one.findings.iter().any(|key| open.contains_key(key));
-        let (seen, left): (Vec<_>, Vec<_>) = std::mem::take(&mut self.left).into_iter().partition(seen);
-        self.left = left;
-        for OpenIncident { id, root, findings } in seen {
-            let mut one = Known::new(id, root, None, now);
-            one.had = findings.iter().map(|key| (key.clone(), Had { at: now, times: 1 })).collect();
-            // What defib does about it is written again.
-            one.written = Some(Incident { findings, state: IncidentState::Closed, ..one.is.clone() });
-            one.inherited = true;
-            self.known.push(one);
+    fn resume_inherited(&mut self, graph: &FindingGraph, now: MonotonicTime) {
+        let is_open_again = |incident: &OpenIncident| incident.findings.iter().any(|key| graph.contains_key(key));
+        let (reopened, unseen): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.inherited).into_iter().partition(is_open_again);
+        self.inherited = unseen;
+        for OpenIncident { id, root, findings } in reopened {
+            let mut tracked = TrackedIncident::new(id, root, None, now);
+            tracked.history =
+                findings.iter().map(|key| (key.clone(), FindingHistory { last_seen: now, join_count: 1 })).collect();
+            // Forces the repair state to be written again.
+            tracked.written = Some(Incident { findings, state: IncidentState::Closed, ..tracked.current.clone() });
+            tracked.inherited = true;
+            self.tracked.push(tracked);
         }
     }
 
-    /// Closes the incidents of an earlier process if none of their findings can still be present. If their state is
-    /// unknown, it writes that, once.
-    fn write_left(
+    /// Closes the incidents of an earlier process if none of their findings can still be present. Records an unknown
+    /// state once.
+    fn write_inherited(
         &mut self,
-        state: &impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
-        may_last: impl Fn(&FindingKey) -> bool,
-        records: &mut Vec<Record>,
+        state_of: &impl Fn(&str, &BTreeSet<FindingKey>) -> IncidentState,
+        may_persist: impl Fn(&FindingKey) -> bool,
+        records: &mut Vec<JournalRecord>,
     ) {
-        self.left.retain(|one| {
-            let lasts = one.findings.iter().any(&may_last);
-            let lost = IncidentState::Unverifiable;
-            if !lasts {
+        self.inherited.retain(|open| {
+            let persists = open.findings.iter().any(&may_persist);
+            let unverifiable = IncidentState::Unverifiable;
+            if !persists {
                 let (state, findings) = (IncidentState::Closed, Vec::new());
                 let text = "over: nothing of it is seen since defib restarted".to_owned();
-                records.push(Record::Incident { incident: one.id.clone(), state, root: None, findings, text });
-            } else if state(&one.id, &one.findings) == lost && self.unverifiable.insert(one.id.clone()) {
-                let (incident, findings) = (one.id.clone(), one.findings.iter().cloned().collect());
-                let (root, text) = (Some(one.root.clone()), UNVERIFIABLE.to_owned());
-                records.push(Record::Incident { incident, state: lost, root, findings, text });
+                records.push(JournalRecord::Incident { incident: open.id.clone(), state, root: None, findings, text });
+            } else if state_of(&open.id, &open.findings) == unverifiable && self.unverifiable.insert(open.id.clone()) {
+                let (incident, findings) = (open.id.clone(), open.findings.iter().cloned().collect());
+                let (root, text) = (Some(open.root.clone()), UNVERIFIABLE_MESSAGE.to_owned());
+                records.push(JournalRecord::Incident { incident, state: unverifiable, root, findings, text });
             }
-            lasts
+            persists
         });
     }
 }
 
-impl Known {
-    fn new(id: String, root: FindingKey, after: Option<&str>, now: Tick) -> Known {
+impl TrackedIncident {
+    fn new(id: String, root: FindingKey, after: Option<&str>, now: MonotonicTime) -> TrackedIncident {
         let (findings, state) = (BTreeSet::new(), IncidentState::Open);
-        Known {
-            is: Incident { id, opened: now, root, findings, state, times: 1, first: now },
+        TrackedIncident {
+            current: Incident { id, opened_at: now, root, findings, state, open_count: 1, first_opened_at: now },
             written: None,
-            differs_since: None,
+            dirty_since: None,
             // The findings are not grouped with others, so nothing waits.
             urgent: after.is_some(),
-            after: after.map(str::to_owned),
+            after_run: after.map(str::to_owned),
             inherited: false,
-            had: BTreeMap::new(),
+            history: BTreeMap::new(),
         }
     }
 
     fn is_open(&self) -> bool {
-        self.is.state != IncidentState::Closed
+        self.current.state != IncidentState::Closed
     }
 
-    /// Whether it is over, or its root is open.
-    fn has_its_root(&self) -> bool {
-        self.is.findings.is_empty() || self.is.findings.contains(&self.is.root)
+    /// Whether the incident is over, or its root is open.
+    fn is_root_current(&self) -> bool {
+        self.current.findings.is_empty() || self.current.findings.contains(&self.current.root)
     }
 
-    /// Whether the finding was part of it `before`, or not long before that.
-    fn knows(&self, key: &FindingKey, before: Tick) -> bool {
-        self.had.get(key).is_some_and(|had| before.since(had.at) <= REMEMBERED_FOR)
+    /// Whether the finding was part of the incident at `previous`, or shortly before.
+    fn had_recently(&self, key: &FindingKey, previous: MonotonicTime) -> bool {
+        self.history.get(key).is_some_and(|history| previous.since(history.last_seen) <= RECURRENCE_WINDOW)
     }
 
     /// Merges another incident into this one.
-    fn take(&mut self, other: Known) {
-        self.is.findings.extend(other.is.findings);
-        self.urgent |= other.urgent;
-        for (key, had) in other.had {
-            let own = self.had.entry(key).or_default();
-            *own = Had { at: own.at.max(had.at), times: own.times.max(had.times) };
+    fn merge(&mut self, duplicate: TrackedIncident) {
+        self.current.findings.extend(duplicate.current.findings);
+        self.urgent |= duplicate.urgent;
+        for (key, history) in duplicate.history {
+            let merged = self.history.entry(key).or_default();
+            *merged = FindingHistory {
+                last_seen: merged.last_seen.max(history.last_seen),
+                join_count: merged.join_count.max(history.join_count),
+            };
         }
     }
 
-    /// Chooses the root of the part that reaches the highest layer, because users notice that part.
-    fn find_root(&mut self, open: &Open, now: Tick) {
-        let parts = groups(open, |key| self.is.findings.contains(key));
-        let ranked = |part: &BTreeSet<FindingKey>| Some((Reverse(reach(part)), rank(&root(part, open)?, open)));
-        let Some((_, (.., root))) = parts.iter().filter_map(ranked).min() else { return };
-        if root != self.is.root && !self.root_stays(&root, open, now) {
-            self.is.root = root;
+    /// Chooses the root of the group that reaches the highest layer, because users notice that group.
+    fn update_root(&mut self, graph: &FindingGraph, now: MonotonicTime) {
+        let subgroups = causal_groups(graph, |key| self.current.findings.contains(key));
+        let ranked = |group: &BTreeSet<FindingKey>| {
+            Some((Reverse(highest_layer(group)), root_rank(&find_root(group, graph)?, graph)))
+        };
+        let Some((_, (.., root))) = subgroups.iter().filter_map(ranked).min() else { return };
+        if root != self.current.root && !self.keeps_root(&root, graph, now) {
+            self.current.root = root;
         }
     }
 
-    /// Whether the root stays although `new` would be the root by what is open now.
-    fn root_stays(&self, new: &FindingKey, open: &Open, now: Tick) -> bool {
-        let known = &self.is.root;
-        let Some(had) = self.had.get(known).filter(|had| now.since(had.at) <= REMEMBERED_FOR) else { return false };
-        let left = || match diagnosis::rule(known.rule).zip(diagnosis::rule(new.rule)) {
-            Some((known, new)) => !known.class.hurts() && map::leads_to(known, new),
+    /// Whether the root stays although the open findings would make `candidate` the root.
+    fn keeps_root(&self, candidate: &FindingKey, graph: &FindingGraph, now: MonotonicTime) -> bool {
+        let current = &self.current.root;
+        let Some(history) =
+            self.history.get(current).filter(|history| now.since(history.last_seen) <= RECURRENCE_WINDOW)
+        else {
+            return false;
+        };
+        let causes_candidate = || match diagnosis::find_rule(current.rule).zip(diagnosis::find_rule(candidate.rule)) {
+            Some((current, candidate)) => !current.class.is_failure() && map::can_cause(current, candidate),
             None => false,
         };
-        let stays = match had.times >= KEEPS_RETURNING {
-            true => known.rule == new.rule || open.passing.contains(new) || left(),
-            false => !open.contains_key(known) && hurts(new) && open.began(new) <= Some(Moment::from(had.at)) && left(),
+        let stays = match history.join_count >= RECURRENCE_THRESHOLD {
+            true => current.rule == candidate.rule || graph.intermittent.contains(candidate) || causes_candidate(),
+            false => {
+                !graph.contains_key(current)
+                    && is_failure(candidate)
+                    && graph.onset(candidate) <= Some(SignedMonotonicTime::from(history.last_seen))
+                    && causes_candidate()
+            }
         };
-        stays && !open.doubted.contains_key(known)
+        stays && !graph.contradicted.contains_key(current)
     }
 }
 
-/// The groups of `these` findings that explain each other, the earliest first.
-fn groups(open: &Open, these: impl Fn(&FindingKey) -> bool) -> Vec<BTreeSet<FindingKey>> {
-    groups_from(open, hurts, these)
+/// Groups the findings selected by `include` that explain each other, earliest group first.
+fn causal_groups(graph: &FindingGraph, include: impl Fn(&FindingKey) -> bool) -> Vec<BTreeSet<FindingKey>> {
+    causal_groups_from(graph, is_failure, include)
 }
 
-/// The same, where only a finding that `starts_group` needs no other one.
-fn groups_from(
-    open: &Open,
+/// Like [`causal_groups`], but only a finding that satisfies `starts_group` can form a group by itself.
+fn causal_groups_from(
+    graph: &FindingGraph,
     starts_group: impl Fn(&FindingKey) -> bool,
-    these: impl Fn(&FindingKey) -> bool,
+    include: impl Fn(&FindingKey) -> bool,
 ) -> Vec<BTreeSet<FindingKey>> {
     let mut groups: Vec<BTreeSet<FindingKey>> = Vec::new();
-    for key in open.keys().filter(|key| starts_group(key) && these(key)) {
+    for key in graph.keys().filter(|key| starts_group(key) && include(key)) {
         let mut group = BTreeSet::from([key.clone()]);
         let mut effects = vec![key];
         while let Some(effect) = effects.pop() {
-            let causes = open.causes(effect).iter().filter(|cause| these(cause));
+            let causes = graph.causes(effect).iter().filter(|cause| include(cause));
             effects.extend(causes.filter(|cause| group.insert((*cause).clone())));
         }
-        let (touching, apart): (Vec<_>, Vec<_>) = groups.into_iter().partition(|other| !other.is_disjoint(&group));
-        group.extend(touching.into_iter().flatten());
-        groups = apart;
+        let (overlapping, disjoint): (Vec<_>, Vec<_>) =
+            groups.into_iter().partition(|existing| !existing.is_disjoint(&group));
+        group.extend(overlapping.into_iter().flatten());
+        groups = disjoint;
         groups.push(group);
     }
-    let since = |group: &BTreeSet<FindingKey>| group.iter().filter_map(|key| open.get(key)).min().copied();
+    let since = |group: &BTreeSet<FindingKey>| group.iter().filter_map(|key| graph.get(key)).min().copied();
     groups.sort_by(|a, b| (since(a), a).cmp(&(since(b), b)));
     groups
 }
 
-fn hurts(key: &FindingKey) -> bool {
-    diagnosis::rule(key.rule).is_some_and(|rule| rule.class.hurts())
+fn is_failure(key: &FindingKey) -> bool {
+    diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class.is_failure())
 }
 
 /// Whether the finding reports a recent OOM kill in the control plane.
-fn is_kill(key: &FindingKey) -> bool {
-    diagnosis::rule(key.rule).is_some_and(|rule| matches!(rule.part, Component::ApiMemory | Component::EtcdMemory))
+fn is_oom_kill(key: &FindingKey) -> bool {
+    diagnosis::find_rule(key.rule)
+        .is_some_and(|rule| matches!(rule.component, Component::ApiMemory | Component::EtcdMemory))
 }
 
-fn reach(group: &BTreeSet<FindingKey>) -> Option<Layer> {
-    group.iter().filter_map(layer).max()
+fn highest_layer(group: &BTreeSet<FindingKey>) -> Option<StackLayer> {
+    group.iter().filter_map(layer_of).max()
 }
 
-/// The finding that no other finding in the group explains. If there are several, or if the causes form a circle, the
-/// first by [`rank`].
-fn root(group: &BTreeSet<FindingKey>, open: &Open) -> Option<FindingKey> {
-    let explained = |key: &FindingKey| open.causes(key).iter().any(|cause| group.contains(cause));
-    // A rank walks all that follows from a finding, so only candidates get one.
-    let circle = group.iter().all(explained);
-    group.iter().filter(|key| circle || !explained(key)).min_by_key(|key| rank(key, open)).cloned()
+/// Returns the finding that no other finding in the group explains. If there are several, or if the causes form a
+/// cycle, returns the first by [`root_rank`].
+fn find_root(group: &BTreeSet<FindingKey>, graph: &FindingGraph) -> Option<FindingKey> {
+    let is_explained = |key: &FindingKey| graph.causes(key).iter().any(|cause| group.contains(cause));
+    // Ranking walks all effects of a finding, so only candidates are ranked.
+    let is_cycle = group.iter().all(is_explained);
+    group.iter().filter(|key| is_cycle || !is_explained(key)).min_by_key(|key| root_rank(key, graph)).cloned()
 }
 
-/// Findings in doubt come last. The one that explains most outages comes first. Then the order is by part from the
-/// lowest, by time, by name.
-fn rank(key: &FindingKey, open: &Open) -> (bool, Reverse<usize>, Option<Component>, Option<Tick>, FindingKey) {
-    let part = diagnosis::rule(key.rule).map(|rule| rule.part);
-    (open.doubted.contains_key(key), Reverse(open.outages_from(key)), part, open.get(key).copied(), key.clone())
+/// Sort key for root candidates. Contradicted findings come last, and the one that explains most outages comes first.
+/// Ties are broken by lowest component, time and name.
+fn root_rank(
+    key: &FindingKey,
+    graph: &FindingGraph,
+) -> (bool, Reverse<usize>, Option<Component>, Option<MonotonicTime>, FindingKey) {
+    let component = diagnosis::find_rule(key.rule).map(|rule| rule.component);
+    (
+        graph.contradicted.contains_key(key),
+        Reverse(graph.caused_outage_count(key)),
+        component,
+        graph.get(key).copied(),
+        key.clone(),
+    )
 }
 
-fn layer(key: &FindingKey) -> Option<Layer> {
-    diagnosis::rule(key.rule).map(|rule| rule.layer())
+fn layer_of(key: &FindingKey) -> Option<StackLayer> {
+    diagnosis::find_rule(key.rule).map(|rule| rule.layer())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::finding::Subject;
+    use crate::finding::FindingSubject;
 
     /// Incidents over time, by names of findings such as `kubelet-down cp1`.
     #[derive(Default)]
-    struct Stage {
-        incidents: Incidents,
-        since: BTreeMap<FindingKey, Tick>,
+    struct IncidentHarness {
+        incidents: IncidentTracker,
+        since: BTreeMap<FindingKey, MonotonicTime>,
         now_s: u64,
         /// Since when a step of defib may be to blame.
-        act: Option<u64>,
+        step_since_s: Option<u64>,
     }
 
     fn key(name: &str) -> FindingKey {
         let (rule, node) = name.split_once(' ').unwrap_or((name, ""));
-        let subject = if node.is_empty() { Subject::Cluster } else { Subject::Node(node.to_owned()) };
-        FindingKey { rule: diagnosis::rule(rule).unwrap().name, subject }
+        let subject = if node.is_empty() { FindingSubject::Cluster } else { FindingSubject::Node(node.to_owned()) };
+        FindingKey { rule: diagnosis::find_rule(rule).unwrap().name, subject }
     }
 
-    impl Stage {
+    impl IncidentHarness {
         /// The records that are written while these findings are open for this many seconds.
-        fn see(&mut self, for_s: u64, names: &[&str]) -> Vec<String> {
+        fn advance(&mut self, for_s: u64, names: &[&str]) -> Vec<String> {
             let keys: Vec<_> = names.iter().map(|name| key(name)).collect();
             let mut written = Vec::new();
             for _ in 0..for_s {
                 self.now_s += 1;
-                let now = Tick(self.now_s * 1_000);
+                let now = MonotonicTime(self.now_s * 1_000);
                 self.since.retain(|key, _| keys.contains(key));
                 for key in &keys {
                     self.since.entry(key.clone()).or_insert(now);
                 }
-                let open = Open::recorded(&self.since, 3);
-                let act = self.act.map(|since_s| Act { run: "R-1", since: Tick(since_s * 1_000) });
-                self.incidents.gather(&open, act, now);
-                written.extend(self.incidents.write(now, false, |_, _| IncidentState::Open, |_| false));
+                let graph = FindingGraph::from_journal(&self.since, 3);
+                let step =
+                    self.step_since_s.map(|since_s| SuspectStep { run: "R-1", since: MonotonicTime(since_s * 1_000) });
+                self.incidents.group_findings(&graph, step, now);
+                written.extend(self.incidents.take_records(now, false, |_, _| IncidentState::Open, |_| false));
             }
-            let said = |record| match record {
-                Record::Incident { incident, state, text, .. } => format!("{incident} {state}: {text}"),
-                other => panic!("{other:?}"),
+            let format_record = |record| match record {
+                JournalRecord::Incident { incident, state, text, .. } => format!("{incident} {state}: {text}"),
+                unexpected => panic!("{unexpected:?}"),
             };
-            written.into_iter().map(said).collect()
+            written.into_iter().map(format_record).collect()
         }
 
         fn roots(&self) -> Vec<String> {
-            self.incidents.open().iter().map(|one| one.root.to_string()).collect()
+            self.incidents.open_incidents().iter().map(|incident| incident.root.to_string()).collect()
         }
     }
 
     #[test]
-    fn it_is_written_down_when_it_has_lasted_and_at_once_where_something_is_done() {
-        let mut stage = Stage::default();
-        assert_eq!(stage.see(3, &["apiserver-down cp1"]), [""; 0]);
-        assert_eq!(stage.roots(), ["apiserver-down cp1"], "who looks sees it at once");
+    fn incident_is_written_after_delay_or_immediately_when_acted_on() {
+        let mut harness = IncidentHarness::default();
+        assert_eq!(harness.advance(3, &["apiserver-down cp1"]), [""; 0]);
+        assert_eq!(harness.roots(), ["apiserver-down cp1"], "who looks sees it at once");
         let both = ["apiserver-down cp1", "kubelet-down cp1"];
-        assert_eq!(stage.see(10, &both), ["I-1 open: root kubelet-down cp1; also apiserver-down cp1"]);
+        assert_eq!(harness.advance(10, &both), ["I-1 open: root kubelet-down cp1; also apiserver-down cp1"]);
         let three = [both[0], both[1], "etcd-member-down cp3"];
-        assert_eq!(stage.see(1, &three), [""; 0]);
-        assert_eq!(stage.incidents.act(&key("etcd-member-down cp3")), Some("I-2".to_owned()));
-        assert_eq!(stage.see(1, &three), ["I-2 open: root etcd-member-down cp3"]);
-        assert_eq!(stage.see(1, &both), ["I-2 closed: over after 2s"]);
-        assert_eq!(stage.see(1, &[both[0], both[1], "etcd-member-hung cp2"]), [""; 0]);
-        assert_eq!(stage.see(1, &both), ["I-3 open: root etcd-member-hung cp2", "I-3 closed: over after 1s"]);
+        assert_eq!(harness.advance(1, &three), [""; 0]);
+        assert_eq!(harness.incidents.mark_urgent(&key("etcd-member-down cp3")), Some("I-2".to_owned()));
+        assert_eq!(harness.advance(1, &three), ["I-2 open: root etcd-member-down cp3"]);
+        assert_eq!(harness.advance(1, &both), ["I-2 closed: over after 2s"]);
+        assert_eq!(harness.advance(1, &[both[0], both[1], "etcd-member-hung cp2"]), [""; 0]);
+        assert_eq!(harness.advance(1, &both), ["I-3 open: root etcd-member-hung cp2", "I-3 closed: over after 1s"]);
     }
 
     #[test]
-    fn a_cause_that_returns_opens_its_incident_again_and_stays_the_root() {
-        let mut stage = Stage::default();
+    fn recurring_cause_reopens_its_incident_and_stays_root() {
+        let mut harness = IncidentHarness::default();
         let both = ["apiserver-down cp1", "machine-memory-short cp1"];
         for again in ["", "again, the 2nd time in 1m40s: ", "again, the 3rd time in 3m20s: "] {
             let opened = format!("I-1 open: {again}root machine-memory-short cp1; also apiserver-down cp1");
-            assert_eq!(stage.see(20, &both), [opened]);
-            assert_eq!(stage.see(80, &[]), ["I-1 closed: over after 20s"]);
+            assert_eq!(harness.advance(20, &both), [opened]);
+            assert_eq!(harness.advance(80, &[]), ["I-1 closed: over after 20s"]);
         }
-        stage.see(20, &both);
-        assert_eq!(stage.see(500, &both[..1]), ["I-1 open: gone: machine-memory-short cp1"]);
-        assert_eq!(stage.roots(), ["machine-memory-short cp1"]);
+        harness.advance(20, &both);
+        assert_eq!(harness.advance(500, &both[..1]), ["I-1 open: gone: machine-memory-short cp1"]);
+        assert_eq!(harness.roots(), ["machine-memory-short cp1"]);
         // It has not returned for long, so the finding that is still open is the root.
         let revised = "I-1 open: root is apiserver-down cp1, was machine-memory-short cp1";
-        assert_eq!(stage.see(200, &both[..1]), [revised]);
-        stage.see(700, &[]);
-        assert_eq!(stage.see(5 + 1, &both[..1]), ["I-2 open: root apiserver-down cp1"], "it is forgotten");
+        assert_eq!(harness.advance(200, &both[..1]), [revised]);
+        harness.advance(700, &[]);
+        assert_eq!(harness.advance(5 + 1, &both[..1]), ["I-2 open: root apiserver-down cp1"], "it is forgotten");
     }
 
     #[test]
-    fn the_same_fault_on_several_nodes_is_one_incident_and_long_after_it_is_another() {
-        let mut stage = Stage::default();
-        let all = ["kubelet-down cp1", "kubelet-down cp2", "kubelet-down cp3"];
-        stage.see(1, &all[..1]);
-        assert_eq!(stage.see(700, &all[..2]), ["I-1 open: root kubelet-down cp1; also kubelet-down cp2"]);
-        assert_eq!(stage.see(10, &all), ["I-2 open: root kubelet-down cp3"]);
+    fn same_fault_on_several_nodes_is_one_incident_unless_much_later() {
+        let mut harness = IncidentHarness::default();
+        let findings = ["kubelet-down cp1", "kubelet-down cp2", "kubelet-down cp3"];
+        harness.advance(1, &findings[..1]);
+        assert_eq!(harness.advance(700, &findings[..2]), ["I-1 open: root kubelet-down cp1; also kubelet-down cp2"]);
+        assert_eq!(harness.advance(10, &findings), ["I-2 open: root kubelet-down cp3"]);
     }
 
     #[test]
-    fn what_is_new_after_a_step_of_ours_is_never_grouped_away() {
-        let mut stage = Stage::default();
+    fn finding_after_a_step_opens_a_separate_incident() {
+        let mut harness = IncidentHarness::default();
         let (before, down) = ("etcd-quorum-lost", "apiserver-down cp1");
-        stage.see(10, &[before, down]);
-        stage.act = Some(stage.now_s);
+        harness.advance(10, &[before, down]);
+        harness.step_since_s = Some(harness.now_s);
         let new = [before, down, "apiserver-down cp2"];
-        assert_eq!(stage.see(9, &new), ["I-2 open: new after a step of R-1: root apiserver-down cp2"]);
-        stage.act = None;
-        assert_eq!(stage.see(20, &new), [""; 0]);
-        assert_eq!(stage.roots(), [before, "apiserver-down cp2"], "and it stays so when the run is over");
-        assert_eq!(stage.see(1, &[before, down]), ["I-2 closed: over after 29s"]);
+        assert_eq!(harness.advance(9, &new), ["I-2 open: new after a step of R-1: root apiserver-down cp2"]);
+        harness.step_since_s = None;
+        assert_eq!(harness.advance(20, &new), [""; 0]);
+        assert_eq!(harness.roots(), [before, "apiserver-down cp2"], "and it stays so when the run is over");
+        assert_eq!(harness.advance(1, &[before, down]), ["I-2 closed: over after 29s"]);
     }
 }

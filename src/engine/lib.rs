@@ -1,50 +1,50 @@
 //! The engine of defib: it takes observations and returns decisions.
 //!
-//! [`fleet::Fleet`] is the interface. Each round works like this:
+//! [`fleet::FleetEngine`] is the interface. Each round works like this:
 //!
-//! - An [`observation::Observation`] is folded into a cluster's [`world::World`].
-//! - Every rule of [`diagnosis::ALL`] is judged again over the [`view::View`].
-//! - A [`latch::Latch`] decides when a finding opens and closes.
-//! - Open findings are grouped into [`incident`]s with a root.
-//! - Every [`check`] judges every [`playbook`] that a finding calls for.
-//! - If no check blocks it, a run asks for fresh probes, reserves in the [`ledger`], waits until that is durable, and
-//!   judges again. Then it returns an [`event::Step`]: the permission to do one thing once.
+//! - An [`observation::Observation`] is recorded in a cluster's [`store::ObservationStore`].
+//! - Every rule of [`diagnosis::ALL_RULES`] is re-evaluated over the [`view::ClusterView`].
+//! - A [`debounce::Debouncer`] decides when a finding opens and closes.
+//! - Open findings are grouped into [`incident`]s with a root cause.
+//! - Every [`check`] is evaluated for every [`playbook`] that a finding triggers.
+//! - If no check blocks it, a run requests fresh probes, makes a reservation in the [`ledger`], waits until that is
+//!   durable, and is evaluated again. Then it returns an [`event::StepPermit`]: a one-time permit for one action.
 //!
-//! [`route`] says which API server to use while the VIP is dead.
+//! [`route`] selects the API server to use while the VIP is down.
 //!
-//! The engine promises: no clock, no I/O, no randomness, no panic on input. The same calls give the same answers. Its
-//! memory is bounded by the configuration. It depends on no other crate.
+//! The engine uses no clock, I/O or randomness, and never panics on input. It is deterministic, its memory is bounded
+//! by the configuration, and it depends on no other crate.
 
 pub mod action;
+pub mod apiserver_exits;
+mod apiserver_failures;
+pub mod blocker;
 pub mod check;
 mod cluster;
 pub mod command;
+pub mod debounce;
 pub mod diagnosis;
-pub mod endings;
 pub mod etcd_access;
 pub mod event;
 pub mod finding;
 mod flapping;
 pub mod fleet;
-pub mod harm;
-mod hearing;
-pub mod hold;
 pub mod incident;
-mod lapses;
-pub mod latch;
 pub mod ledger;
 pub mod limit;
-mod look;
 pub mod maintenance;
+mod member_liveness;
 pub mod membership;
 pub mod observation;
 pub mod pause;
 pub mod playbook;
-pub mod pods;
+pub mod pod_start_failures;
+mod probe_lookup;
 pub mod proof;
 pub mod quantile;
 pub mod reason;
 pub mod record;
+pub mod regression;
 mod repair;
 pub mod restoration;
 pub mod route;
@@ -52,8 +52,8 @@ pub mod saved;
 pub mod schedule;
 pub mod settings;
 pub mod status;
+pub mod store;
 pub mod threshold;
 pub mod time;
 pub mod view;
 pub mod window;
-pub mod world;

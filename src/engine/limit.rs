@@ -1,32 +1,31 @@
-//! How often something may be done: a number of times within a sliding window.
+//! Rate limits: a number of runs within a sliding window.
 //!
-//! Left out: what was done, and so how much of a window is used (`ledger`).
+//! `ledger` tracks how much of a window is used.
 
 use std::time::Duration;
 
 /// How often a playbook may run. Every limit is a sliding window over the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct PlaybookLimits {
     /// Runs on one node.
-    pub per_node: Limit,
+    pub per_node: RateLimit,
     /// Runs in one cluster.
-    pub per_cluster: Limit,
+    pub per_cluster: RateLimit,
     /// How long a node must wait after a run of any playbook there.
     pub cooldown: Duration,
 }
 
-impl Limits {
+impl PlaybookLimits {
     /// For playbooks that change nothing.
-    pub const NONE: Limits = {
-        let limit = Limit { count: u32::MAX, window: Duration::ZERO };
-        Limits { per_node: limit, per_cluster: limit, cooldown: Duration::ZERO }
+    pub const NONE: PlaybookLimits = {
+        let limit = RateLimit { count: u32::MAX, window: Duration::ZERO };
+        PlaybookLimits { per_node: limit, per_cluster: limit, cooldown: Duration::ZERO }
     };
 }
 
 /// `count` runs within `window`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limit {
-    /// The number of runs.
+pub struct RateLimit {
     pub count: u32,
     /// The length of the sliding window.
     pub window: Duration,
@@ -35,16 +34,16 @@ pub struct Limit {
 /// How many runs may interrupt a machine, whatever their playbooks. Without these limits, several playbooks, each
 /// within its own limits, could reboot one machine all day, or half of all machines in an hour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Disruptive {
+pub struct DisruptionLimits {
     /// On one node.
-    pub per_node: Limit,
+    pub per_node: RateLimit,
     /// In all clusters together. The limit is the same for each of them.
-    pub per_fleet: Limit,
+    pub per_fleet: RateLimit,
 }
 
-impl Default for Disruptive {
-    fn default() -> Disruptive {
-        let hours = |count, hours: u64| Limit { count, window: Duration::from_secs(hours * 3_600) };
-        Disruptive { per_node: hours(3, 24), per_fleet: hours(6, 1) }
+impl Default for DisruptionLimits {
+    fn default() -> DisruptionLimits {
+        let per_hours = |count, per_hours: u64| RateLimit { count, window: Duration::from_secs(per_hours * 3_600) };
+        DisruptionLimits { per_node: per_hours(3, 24), per_fleet: per_hours(6, 1) }
     }
 }

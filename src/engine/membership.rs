@@ -1,20 +1,19 @@
 //! The members of etcd over time: what each node's member last reported about itself, and when the member list last
 //! changed.
 //!
-//! Bounded: one entry a configured node, and one list. The first list that is read does not count as a change. Left
-//! out: whether two members report different lists at the same time (`diagnosis`).
+//! Bounded to one entry per configured node, and one list. The first list does not count as a change. `diagnosis`
+//! detects members that report different lists at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::observation::{Facts, NodeName, Observation, Seen, Target};
-use crate::time::Tick;
+use crate::observation::{NodeName, Observation, ProbeData, ProbeOutcome, ProbeTarget};
+use crate::time::MonotonicTime;
 
 /// What a member last reported about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Word {
-    /// Its ID.
+pub struct MemberReport {
     pub id: u64,
-    /// The ID of the etcd cluster; 0: the member was asked through Talos, which does not report it.
+    /// The ID of the etcd cluster; 0 if the member was probed through Talos, which does not report it.
     pub cluster_id: u64,
     /// Its raft index: the last entry that it knew to be committed.
     pub index: u64,
@@ -23,49 +22,53 @@ pub struct Word {
     /// It reported corrupt data.
     pub corrupt: bool,
     /// When it first reported these values.
-    pub at: Tick,
+    pub at: MonotonicTime,
 }
 
 /// A raft index never falls, but a member that crashes may forget which of its last entries were committed.
-const FORGOTTEN_MAX: u64 = 500;
+const MAX_INDEX_REGRESSION: u64 = 500;
 
-/// What is remembered of etcd's members.
+/// The history of etcd's members.
 #[derive(Clone, Debug, Default)]
-pub struct Membership {
-    words: BTreeMap<NodeName, Word>,
-    /// For each member that now has older data, or another cluster's: its last word before, and when that showed.
-    went_back: BTreeMap<NodeName, (Word, Tick)>,
+pub struct EtcdMembership {
+    reports: BTreeMap<NodeName, MemberReport>,
+    /// For each member that now has older data, or another cluster's: its last report before that, and the detection
+    /// time.
+    rollbacks: BTreeMap<NodeName, (MemberReport, MonotonicTime)>,
     /// The members in the last list, and whether each votes.
     listed: BTreeSet<(u64, bool)>,
-    changed: Option<Tick>,
+    changed_at: Option<MonotonicTime>,
 }
 
-impl Membership {
-    /// Folds one observation in.
-    pub fn fold(&mut self, observation: &Observation) {
-        let (Target::Node(_, node), Seen::Healthy(facts)) = (&observation.target, &observation.seen) else { return };
+impl EtcdMembership {
+    /// Updates the history from one observation.
+    pub fn record(&mut self, observation: &Observation) {
+        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(facts)) = (&observation.target, &observation.outcome)
+        else {
+            return;
+        };
         match facts {
-            Facts::EtcdStatus(status) if status.member_id != 0 => {
-                let word = Word {
+            ProbeData::EtcdStatus(status) if status.member_id != 0 => {
+                let report = MemberReport {
                     id: status.member_id,
                     cluster_id: status.cluster_id,
                     index: status.index,
                     learner: status.learner,
-                    corrupt: status.corrupt().next().is_some(),
-                    at: observation.at,
+                    corrupt: status.corrupt_members().next().is_some(),
+                    at: observation.finished_at,
                 };
-                self.compare(node, word);
-                match self.words.get_mut(node) {
-                    Some(known) => *known = word,
+                self.detect_rollback(node, report);
+                match self.reports.get_mut(node) {
+                    Some(stored) => *stored = report,
                     None => {
-                        self.words.insert(node.clone(), word);
+                        self.reports.insert(node.clone(), report);
                     }
                 }
             }
-            Facts::EtcdMembers(list) if !list.members.is_empty() => {
+            ProbeData::EtcdMembers(list) if !list.members.is_empty() => {
                 let listed = list.members.iter().map(|member| (member.id, member.learner)).collect();
                 if !self.listed.is_empty() && self.listed != listed {
-                    self.changed = Some(observation.at);
+                    self.changed_at = Some(observation.finished_at);
                 }
                 self.listed = listed;
             }
@@ -73,37 +76,42 @@ impl Membership {
         }
     }
 
-    fn compare(&mut self, node: &NodeName, word: Word) {
-        let other = |old: &Word| old.cluster_id != word.cluster_id && old.cluster_id != 0 && word.cluster_id != 0;
-        if let Some(old) = self.words.get(node).filter(|old| other(old) || word.index + FORGOTTEN_MAX < old.index) {
-            self.went_back.insert(node.clone(), (*old, word.at));
+    fn detect_rollback(&mut self, node: &NodeName, report: MemberReport) {
+        let is_other_cluster =
+            |old: &MemberReport| old.cluster_id != report.cluster_id && old.cluster_id != 0 && report.cluster_id != 0;
+        if let Some(old) = self
+            .reports
+            .get(node)
+            .filter(|old| is_other_cluster(old) || report.index + MAX_INDEX_REGRESSION < old.index)
+        {
+            self.rollbacks.insert(node.clone(), (*old, report.at));
         }
         // A member that was replaced catches up with the others.
-        if self.went_back.get(node).is_some_and(|(old, _)| !other(old) && word.index >= old.index) {
-            self.went_back.remove(node);
+        if self.rollbacks.get(node).is_some_and(|(old, _)| !is_other_cluster(old) && report.index >= old.index) {
+            self.rollbacks.remove(node);
         }
     }
 
-    /// The last word of a node's member before its data went back, and when defib saw that it had.
-    pub(crate) fn went_back(&self, node: &NodeName) -> Option<(Word, Tick)> {
-        self.went_back.get(node).copied()
+    /// Returns a member's last report before its data was rolled back, and when defib detected the rollback.
+    pub(crate) fn rollback(&self, node: &NodeName) -> Option<(MemberReport, MonotonicTime)> {
+        self.rollbacks.get(node).copied()
     }
 
     /// What a node's member last reported about itself.
     #[must_use]
-    pub fn word_of(&self, node: &NodeName) -> Option<Word> {
-        self.words.get(node).copied()
+    pub fn last_report(&self, node: &NodeName) -> Option<MemberReport> {
+        self.reports.get(node).copied()
     }
 
     /// The last known ID of a node's member.
     #[must_use]
-    pub fn id_of(&self, node: &NodeName) -> Option<u64> {
-        Some(self.word_of(node)?.id)
+    pub fn member_id(&self, node: &NodeName) -> Option<u64> {
+        Some(self.last_report(node)?.id)
     }
 
     /// When the member list last changed, as far as defib saw it.
     #[must_use]
-    pub fn changed(&self) -> Option<Tick> {
-        self.changed
+    pub fn changed_at(&self) -> Option<MonotonicTime> {
+        self.changed_at
     }
 }

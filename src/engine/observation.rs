@@ -1,48 +1,49 @@
 //! Observations: the only way in which the outside world enters the engine.
 //!
-//! A probe asks one target over one path with one deadline and returns one [`Observation`]. A failure of the target is
-//! an observation like any other, never an error. [`Seen::Unknown`] is neither healthy nor failed: it opens no finding
-//! and closes none. Left out: how a probe asks (`observe`).
+//! A probe queries one target over one path with one deadline and returns one [`Observation`]. A failure of the target
+//! is an observation like any other, never an error. [`ProbeOutcome::Unknown`] is neither healthy nor failed: it opens
+//! no finding and closes none. `observe` implements the probes.
 
 use std::fmt;
 use std::time::Duration;
 
-use crate::time::{Tick, UnixMs};
+use crate::time::{MonotonicTime, UnixMs};
 
 mod certificate;
 mod change;
 mod cluster_api;
-mod ending;
-mod figures;
+mod container_exit;
 mod hypervisor;
 mod identity;
 mod kind;
 mod leaders;
+mod log_faults;
 mod memory;
 mod node_leases;
+mod samples;
 mod tls;
-mod trouble;
 mod workers;
 
-pub use certificate::{Served, ServerCertificate, renewed_before_end};
-pub use change::{BegunTask, Changed, Sort, Workloads};
-pub use cluster_api::{ClusterApi, Replaced};
-pub use ending::{Cause, Ending};
-pub use figures::{
-    CpuTimes, Credential, Disk, EtcdMember, EtcdMembers, EtcdMetrics, Filesystem, Histogram, Logs, SafetyNets,
-    Snapshot, Snapshots, TalosMachine,
-};
+pub use certificate::{ServerCertificate, TlsServer, renewal_margin};
+pub use change::{ChangeKind, ClusterChange, NewWorkloads, StartedHostTask};
+pub use cluster_api::{ClusterApiState, MachineReplacement};
+pub use container_exit::{ContainerExit, ExitCause};
 pub use hypervisor::{
-    DefibPlace, GuestUse, HA_ERROR, HostTask, HypervisorHost, Obeys, StoppedBy, VirtualMachine, VmState, Work,
+    DefibLocation, GuestUsage, HA_ERROR, HostTask, HypervisorHost, VirtualMachine, VmActivity, VmPermissions, VmState,
+    VmStopInitiator,
 };
-pub use identity::Identity;
-pub use kind::{Facts, Needs, PROBES, ProbeFacts, ProbeKind, ProbeSpec, SpeaksFor};
-pub use leaders::Leaders;
-pub use memory::{MemoryUser, OomKill, OomReport, RanOut};
+pub use identity::MachineIdentity;
+pub use kind::{FromProbeData, PROBES, ProbeData, ProbeKind, ProbeRequirement, ProbeScope, ProbeSpec};
+pub use leaders::LeaderLeases;
+pub use log_faults::{DiskError, KernelStall, PodStartFailure, PodStartProblem, StallKind};
+pub use memory::{MemoryConsumer, OomKill, OomReport, OomScope};
 pub use node_leases::NodeLeases;
+pub use samples::{
+    CpuTimes, CredentialInfo, DiskStats, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage, HistogramSample,
+    ShippedLogs, SnapshotInfo, SnapshotStatus, SubsystemHealth, TalosMachine,
+};
 pub use tls::TlsFault;
-pub use trouble::{DiskError, Hindrance, PodTrouble, Stall, Stalled};
-pub use workers::{Worker, WorkerMachine, WorkerVm, Workers};
+pub use workers::{WorkerMachine, WorkerNode, WorkerPool, WorkerVm};
 
 /// A cluster's name, as configured.
 pub type ClusterId = String;
@@ -52,24 +53,24 @@ pub type NodeName = String;
 
 /// The target of a probe.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Target {
+pub enum ProbeTarget {
     /// One control-plane node of one cluster.
     Node(ClusterId, NodeName),
     /// A cluster's VIP.
     Vip(ClusterId),
     /// defib's own credentials for a cluster.
-    Own(ClusterId),
+    Local(ClusterId),
     /// A network check address outside every cluster. It shows only whether defib's own network works.
-    Canary(String),
+    NetworkCheck(String),
 }
 
-impl Target {
+impl ProbeTarget {
     /// The cluster to which this target belongs; `None` for a network check address, which concerns all clusters.
     #[must_use]
     pub fn cluster(&self) -> Option<&ClusterId> {
         match self {
-            Target::Node(cluster, _) | Target::Vip(cluster) | Target::Own(cluster) => Some(cluster),
-            Target::Canary(_) => None,
+            ProbeTarget::Node(cluster, _) | ProbeTarget::Vip(cluster) | ProbeTarget::Local(cluster) => Some(cluster),
+            ProbeTarget::NetworkCheck(_) => None,
         }
     }
 
@@ -77,26 +78,26 @@ impl Target {
     #[must_use]
     pub fn node(&self) -> Option<&NodeName> {
         match self {
-            Target::Node(_, node) => Some(node),
-            Target::Vip(_) | Target::Own(_) | Target::Canary(_) => None,
+            ProbeTarget::Node(_, node) => Some(node),
+            ProbeTarget::Vip(_) | ProbeTarget::Local(_) | ProbeTarget::NetworkCheck(_) => None,
         }
     }
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for ProbeTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Target::Node(_, node) => f.write_str(node),
-            Target::Vip(_) => f.write_str("vip"),
-            Target::Own(_) => f.write_str("own"),
-            Target::Canary(address) => write!(f, "canary {address}"),
+            ProbeTarget::Node(_, node) => f.write_str(node),
+            ProbeTarget::Vip(_) => f.write_str("vip"),
+            ProbeTarget::Local(_) => f.write_str("own"),
+            ProbeTarget::NetworkCheck(address) => write!(f, "canary {address}"),
         }
     }
 }
 
 /// How defib reaches a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Path {
+pub enum ProbePath {
     /// At the node's own address.
     Direct,
     /// At the cluster's VIP.
@@ -105,94 +106,94 @@ pub enum Path {
     LoadBalancer(u16),
     /// Through the machine's Talos API, at the node's own address.
     Talos,
-    /// Through the hypervisor of the node, which answers even if the node does not.
+    /// Through the node's hypervisor, which responds even if the node does not.
     Hypervisor,
     /// On defib's own disk, without any connection.
-    Own,
+    Local,
     /// To an address outside the clusters.
-    Outside,
-    /// Nothing was asked: Talos's watches report no change since the answer to the request at `sent`.
+    External,
+    /// No request was sent: Talos's watches report no change since the response to the request at `sent_at`.
     Watch,
 }
 
-/// What one probe saw at one time.
+/// The result of one probe at one time.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Observation {
-    /// The target.
-    pub target: Target,
+    pub target: ProbeTarget,
     /// How it was reached.
-    pub path: Path,
-    /// The kind of probe.
+    pub path: ProbePath,
     pub kind: ProbeKind,
     /// When the request was sent.
-    pub sent: Tick,
-    /// When the answer came, or the deadline passed.
-    pub at: Tick,
-    /// The result.
-    pub seen: Seen,
+    pub sent_at: MonotonicTime,
+    /// When the response arrived, or the deadline passed.
+    pub finished_at: MonotonicTime,
+    pub outcome: ProbeOutcome,
 }
 
 /// The three possible results of a probe.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Seen {
-    /// The target answered. The facts may still show a fault.
-    Healthy(Facts),
+pub enum ProbeOutcome {
+    /// The target responded. The facts may still show a fault.
+    Healthy(ProbeData),
     /// The target failed in a known way.
-    Unhealthy(Failure),
+    Unhealthy(ProbeFailure),
     /// The state of the target is unknown, and why.
-    Unknown(Why),
+    Unknown(UnknownCause),
 }
 
-impl Seen {
-    /// Whether anything at the target answered, at least its kernel.
+impl ProbeOutcome {
+    /// Whether anything at the target responded, at least its kernel.
     #[must_use]
-    pub fn answered(&self) -> bool {
+    pub fn has_responded(&self) -> bool {
         match self {
-            Seen::Healthy(_) | Seen::Unknown(Why::Unauthorized(_) | Why::NoCredential | Why::Unreadable(_)) => true,
-            Seen::Unhealthy(failure) => failure.proves_machine(),
-            Seen::Unknown(Why::OwnSide(_)) => false,
+            ProbeOutcome::Healthy(_)
+            | ProbeOutcome::Unknown(
+                UnknownCause::Unauthorized(_) | UnknownCause::NoCredential | UnknownCause::Unreadable(_),
+            ) => true,
+            ProbeOutcome::Unhealthy(failure) => failure.proves_machine_up(),
+            ProbeOutcome::Unknown(UnknownCause::LocalError(_)) => false,
         }
     }
 }
 
 /// Why the state of a target is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Why {
+pub enum UnknownCause {
     /// The target refused defib's credential. It runs, but its state is unknown.
     Unauthorized(String),
     /// defib itself failed before it sent the request (an unreadable certificate, no free file descriptor).
-    OwnSide(String),
-    /// The target accepts connections, and defib has no credential to ask more.
+    LocalError(String),
+    /// The target accepts connections, and defib has no credential to query it.
     NoCredential,
-    /// The target answered, but stores the data where or how defib cannot read it. This counts as not configured.
+    /// The target responded, but stores the data in a place or format that defib cannot read. Counts as not configured.
     Unreadable(String),
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for UnknownCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Why::Unauthorized(detail) => write!(f, "defib's credential was refused: {detail}"),
-            Why::OwnSide(detail) => write!(f, "on defib's side: {detail}"),
-            Why::NoCredential => f.write_str("it takes connections; no credential is configured to ask it"),
-            Why::Unreadable(detail) => f.write_str(detail),
+            UnknownCause::Unauthorized(detail) => write!(f, "defib's credential was refused: {detail}"),
+            UnknownCause::LocalError(detail) => write!(f, "on defib's side: {detail}"),
+            UnknownCause::NoCredential => f.write_str("it takes connections; no credential is configured to ask it"),
+            UnknownCause::Unreadable(detail) => f.write_str(detail),
         }
     }
 }
 
 /// The stage in which a deadline passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stage {
-    /// No TCP connection: the machine itself does not answer.
+pub enum TimeoutStage {
+    /// No TCP connection: the machine itself does not respond.
     Connect,
-    /// The kernel accepted TCP, but the process did not answer TLS.
+    /// The kernel accepted TCP, but the process did not complete the TLS handshake.
     Handshake,
-    /// Connected and asked, but no answer.
+    /// The request was sent, but no response arrived.
     Response,
 }
 
-/// How a target failed. Each value has a short detail for people. Decisions read only the variant.
+/// How a target failed. The details are for display; decisions read only the variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum ProbeFailure {
     /// The port is closed: the machine answers, but the process does not run.
     Refused,
     /// The connection was cut while in use.
@@ -200,12 +201,12 @@ pub enum Failure {
     /// The network reports that there is no route (ICMP unreachable, no route).
     Unreachable,
     /// The deadline passed.
-    Timeout(Stage),
+    Timeout(TimeoutStage),
     /// TLS failed.
     Tls {
         /// The kind of failure.
         fault: TlsFault,
-        /// The same for people.
+        /// A human-readable description.
         detail: String,
     },
     /// An HTTP or gRPC status that means failure.
@@ -215,81 +216,81 @@ pub enum Failure {
         /// The beginning of the server's message, bounded by the probe.
         detail: String,
     },
-    /// The answer has more bytes than the probe reads.
+    /// The response exceeds the probe's size limit.
     TooLarge,
-    /// The answer is not in the expected protocol.
-    Garbage(String),
+    /// The response is not in the expected protocol.
+    Malformed(String),
     /// The connection broke the protocol after it had begun.
     Protocol(String),
 }
 
-impl Failure {
+impl ProbeFailure {
     /// A stable short name, for the labels of metrics and for scenarios.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
-            Failure::Refused => "refused",
-            Failure::Reset => "reset",
-            Failure::Unreachable => "unreachable",
-            Failure::Timeout(Stage::Connect) => "connect-timeout",
-            Failure::Timeout(Stage::Handshake) => "handshake-timeout",
-            Failure::Timeout(Stage::Response) => "response-timeout",
-            Failure::Tls { .. } => "tls",
-            Failure::Status { .. } => "status",
-            Failure::TooLarge => "too-large",
-            Failure::Garbage(_) => "garbage",
-            Failure::Protocol(_) => "protocol",
+            ProbeFailure::Refused => "refused",
+            ProbeFailure::Reset => "reset",
+            ProbeFailure::Unreachable => "unreachable",
+            ProbeFailure::Timeout(TimeoutStage::Connect) => "connect-timeout",
+            ProbeFailure::Timeout(TimeoutStage::Handshake) => "handshake-timeout",
+            ProbeFailure::Timeout(TimeoutStage::Response) => "response-timeout",
+            ProbeFailure::Tls { .. } => "tls",
+            ProbeFailure::Status { .. } => "status",
+            ProbeFailure::TooLarge => "too-large",
+            ProbeFailure::Malformed(_) => "garbage",
+            ProbeFailure::Protocol(_) => "protocol",
         }
     }
 
-    /// Whether the machine's kernel answered, even if no process did.
+    /// Whether the machine's kernel responded, even if no process did.
     #[must_use]
-    pub fn proves_machine(&self) -> bool {
-        !matches!(self, Failure::Unreachable | Failure::Timeout(Stage::Connect))
+    pub fn proves_machine_up(&self) -> bool {
+        !matches!(self, ProbeFailure::Unreachable | ProbeFailure::Timeout(TimeoutStage::Connect))
     }
 
     /// Whether the process certainly does not run: its port is closed.
     #[must_use]
-    pub fn proves_absent(&self) -> bool {
-        matches!(self, Failure::Refused)
+    pub fn proves_process_down(&self) -> bool {
+        matches!(self, ProbeFailure::Refused)
     }
 
-    /// Whether a server answered, but the answer does not show the state of the target: an untrusted certificate, a
-    /// refused request, another protocol. The cause may be defib itself or something in between.
+    /// Whether a server responded, but the response does not show the state of the target: an untrusted certificate, a
+    /// rejected request, another protocol. The cause may be defib itself or something in between.
     #[must_use]
-    pub fn is_unreadable(&self) -> bool {
+    pub fn is_inconclusive(&self) -> bool {
         match self {
-            Failure::Tls { .. }
-            | Failure::Status { .. }
-            | Failure::TooLarge
-            | Failure::Garbage(_)
-            | Failure::Protocol(_) => true,
-            Failure::Refused | Failure::Reset | Failure::Unreachable | Failure::Timeout(_) => false,
+            ProbeFailure::Tls { .. }
+            | ProbeFailure::Status { .. }
+            | ProbeFailure::TooLarge
+            | ProbeFailure::Malformed(_)
+            | ProbeFailure::Protocol(_) => true,
+            ProbeFailure::Refused | ProbeFailure::Reset | ProbeFailure::Unreachable | ProbeFailure::Timeout(_) => false,
         }
     }
 
-    /// Whether the kernel accepted the connection and the process did not answer.
+    /// Whether the kernel accepted the connection and the process did not respond.
     #[must_use]
-    pub fn is_silence(&self) -> bool {
-        matches!(self, Failure::Timeout(Stage::Handshake | Stage::Response))
+    pub fn is_unresponsive(&self) -> bool {
+        matches!(self, ProbeFailure::Timeout(TimeoutStage::Handshake | TimeoutStage::Response))
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for ProbeFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Refused => f.write_str("connection refused"),
-            Failure::Reset => f.write_str("connection closed"),
-            Failure::Unreachable => f.write_str("no route to it"),
-            Failure::Timeout(Stage::Connect) => f.write_str("connection timed out"),
-            Failure::Timeout(Stage::Handshake) => f.write_str("TLS handshake timed out"),
-            Failure::Timeout(Stage::Response) => f.write_str("response timed out"),
-            Failure::Tls { detail, .. } => write!(f, "TLS: {detail}"),
-            Failure::TooLarge => f.write_str("the answer is too large"),
-            Failure::Garbage(detail) => write!(f, "unreadable answer: {detail}"),
-            Failure::Protocol(detail) => write!(f, "broken answer: {detail}"),
-            Failure::Status { code, detail } if detail.is_empty() => write!(f, "status {code}"),
-            Failure::Status { code, detail } => write!(f, "status {code}: {detail}"),
+            ProbeFailure::Refused => f.write_str("connection refused"),
+            ProbeFailure::Reset => f.write_str("connection closed"),
+            ProbeFailure::Unreachable => f.write_str("no route to it"),
+            ProbeFailure::Timeout(TimeoutStage::Connect) => f.write_str("connection timed out"),
+            ProbeFailure::Timeout(TimeoutStage::Handshake) => f.write_str("TLS handshake timed out"),
+            ProbeFailure::Timeout(TimeoutStage::Response) => f.write_str("response timed out"),
+            ProbeFailure::Tls { detail, .. } => write!(f, "TLS: {detail}"),
+            ProbeFailure::TooLarge => f.write_str("the answer is too large"),
+            ProbeFailure::Malformed(detail) => write!(f, "unreadable answer: {detail}"),
+            ProbeFailure::Protocol(detail) => write!(f, "broken answer: {detail}"),
+            ProbeFailure::Status { code, detail } if detail.is_empty() => write!(f, "status {code}"),
+            ProbeFailure::Status { code, detail } => write!(f, "status {code}: {detail}"),
         }
     }
 }
@@ -300,35 +301,35 @@ pub struct TalosServices {
     /// Talos's version tag, such as `v1.13.2`.
     pub version: String,
     /// The services, by their id.
-    pub services: Vec<Service>,
+    pub services: Vec<TalosService>,
 }
 
 impl TalosServices {
     /// The service with this ID.
     #[must_use]
-    pub fn service(&self, id: &str) -> Option<&Service> {
+    pub fn service(&self, id: &str) -> Option<&TalosService> {
         self.services.iter().find(|service| service.id == id)
     }
 }
 
 /// One service of Talos.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Service {
+pub struct TalosService {
     /// `kubelet`, `etcd`, `containerd`, …
     pub id: String,
-    /// The state, in Talos's word: `Running`, `Preparing`, `Waiting`, `Finished`, `Failed`, …
+    /// The Talos state: `Running`, `Preparing`, `Waiting`, `Finished`, `Failed`, …
     pub state: String,
     /// Whether it is healthy by Talos's own check; `None`: Talos does not know.
     pub healthy: Option<bool>,
     /// When the service started or ended, by the machine's clock; `None`: its history does not say.
     pub ran_at: Option<UnixMs>,
-    /// The last event of its history, in Talos's words; empty if there is none.
-    pub said: String,
+    /// The message of the last event in its history; empty if there is none.
+    pub last_event: String,
     /// It has passed Talos's health check since it last started.
     pub was_healthy: bool,
 }
 
-impl Service {
+impl TalosService {
     /// Whether Talos runs it.
     #[must_use]
     pub fn is_running(&self) -> bool {
@@ -339,7 +340,8 @@ impl Service {
     /// for another one before its first start.
     #[must_use]
     pub fn has_crashed(&self) -> bool {
-        self.state == "Waiting" && ["Error running ", "Runner "].iter().any(|words| self.said.starts_with(words))
+        self.state == "Waiting"
+            && ["Error running ", "Runner "].iter().any(|prefix| self.last_event.starts_with(prefix))
     }
 
     /// Whether it has crashed, or could not be started. If not, it was stopped, or waits for something.
@@ -348,7 +350,7 @@ impl Service {
         self.has_crashed() || self.state == "Failed"
     }
 
-    /// Whether it has ended and Talos does not start it again by itself.
+    /// Whether it has exited and Talos does not restart it.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         matches!(self.state.as_str(), "Finished" | "Failed")
@@ -357,7 +359,7 @@ impl Service {
 
 /// One container, or sandbox, of a pod in `kube-system`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Container {
+pub struct PodContainer {
     /// The container's name, such as `kube-apiserver`.
     pub name: String,
     /// The pod as `namespace/name`.
@@ -366,7 +368,6 @@ pub struct Container {
     pub pod_uid: String,
     /// The container's own ID.
     pub id: String,
-    /// It runs.
     pub running: bool,
 }
 
@@ -380,16 +381,18 @@ pub const SCHEDULER: &str = "kube-scheduler";
 
 /// Whether any container of the API server runs.
 #[must_use]
-pub fn apiserver_runs(containers: &[Container]) -> bool {
+pub fn is_apiserver_running(containers: &[PodContainer]) -> bool {
     containers.iter().any(|container| container.name == APISERVER && container.running)
 }
 
-/// Whether the API server runs, and no container of another pod of it has ended. While an old one keeps the port, the
-/// new one ends at every start.
+/// Whether the API server runs, and no container of another API server pod has exited. While an old pod holds the port,
+/// the new one exits at every start.
 #[must_use]
-pub fn apiserver_runs_alone(containers: &[Container]) -> bool {
-    let all = || containers.iter().filter(|container| container.name == APISERVER);
-    all().find(|one| one.running).is_some_and(|runs| all().all(|one| one.pod_uid == runs.pod_uid))
+pub fn is_sole_apiserver_running(containers: &[PodContainer]) -> bool {
+    let apiservers = || containers.iter().filter(|container| container.name == APISERVER);
+    apiservers()
+        .find(|entry| entry.running)
+        .is_some_and(|running| apiservers().all(|entry| entry.pod_uid == running.pod_uid))
 }
 
 /// What a machine's logs say about an API server that does not run: the kubelet's log, the runtime's, and the dead
@@ -397,44 +400,43 @@ pub fn apiserver_runs_alone(containers: &[Container]) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KubeletLog {
     /// The newest line about a back-off of the API server's container; `None`: the part that was read has no such line.
-    pub back_off: Option<BackOff>,
+    pub back_off: Option<CrashLoopBackOff>,
     /// Why the kubelet does not run that pod; `None`: its log does not say, or the kubelet has made progress since.
-    pub trouble: Option<PodTrouble>,
-    /// Why the newest dead container ended; `None`: its log cannot be read.
-    pub ended: Option<Ending>,
+    pub pod_failure: Option<PodStartFailure>,
+    /// Why the newest dead container exited; `None` if its log cannot be read.
+    pub last_exit: Option<ContainerExit>,
 }
 
 /// A kubelet's crash-loop back-off for one container, from its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BackOff {
+pub struct CrashLoopBackOff {
     /// The whole wait between two starts: 10 s, doubling to 300 s.
     pub length: Duration,
-    /// How long before the observation's `sent` the *first* line with this length was written. The wait began then or a
-    /// little earlier.
-    pub first_said_ago: Duration,
-    /// How long before the observation's `sent` the newest such line was written. While it waits, the kubelet repeats
-    /// the line at every sync, about every ten seconds.
-    pub last_said_ago: Duration,
+    /// How long before the observation's `sent_at` the *first* line with this length was written. The wait began then
+    /// or a little earlier.
+    pub first_logged_ago: Duration,
+    /// How long before the observation's `sent_at` the newest such line was written. While it waits, the kubelet
+    /// repeats the line at every sync, about every ten seconds.
+    pub last_logged_ago: Duration,
 }
 
-/// What a kernel's log says about processes that were killed because memory ran out, about failing disks, and about
-/// hangs.
+/// The OOM kills, disk errors and stalls in a kernel's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KernelLog {
     /// The kills, the oldest first. Bounded by the probe, and by the size of the kernel's log.
     pub oom_kills: Vec<OomKill>,
     /// The failing disks and filesystems, each once.
     pub disk_errors: Vec<DiskError>,
-    /// What hung, the newest of each sort.
-    pub stalls: Vec<Stall>,
+    /// The newest stall of each kind.
+    pub stalls: Vec<KernelStall>,
     /// When Talos last got a machine configuration, by the machine's clock; `None`: the log does not say.
-    pub configured: Option<UnixMs>,
+    pub configured_at: Option<UnixMs>,
 }
 
 /// `Maintenance.Status` of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdStatus {
-    /// The ID of the etcd cluster; 0 if the member was asked through Talos, which does not report it.
+    /// The ID of the etcd cluster; 0 if the member was probed through Talos, which does not report it.
     pub cluster_id: u64,
     /// The member's own ID.
     pub member_id: u64,
@@ -459,13 +461,13 @@ pub struct EtcdStatus {
 }
 
 impl EtcdStatus {
-    /// The members that the alarm CORRUPT names; see [`Self::alarmed`].
-    pub fn corrupt(&self) -> impl Iterator<Item = Option<u64>> {
-        self.alarmed("CORRUPT")
+    /// The members that the alarm CORRUPT names; see [`Self::alarmed_members`].
+    pub fn corrupt_members(&self) -> impl Iterator<Item = Option<u64>> {
+        self.alarmed_members("CORRUPT")
     }
 
     /// The members that this alarm names, as this member reports it. A `None` stands for a member that cannot be read.
-    pub fn alarmed(&self, alarm: &str) -> impl Iterator<Item = Option<u64>> {
+    pub fn alarmed_members(&self, alarm: &str) -> impl Iterator<Item = Option<u64>> {
         // The format of etcd is `memberID:NUMBER alarm:CORRUPT `.
         self.errors.iter().filter(move |error| error.contains(alarm)).map(|error| {
             let (_, rest) = error.split_once("memberID:")?;
@@ -476,25 +478,25 @@ impl EtcdStatus {
 
 /// `/livez?exclude=etcd` and `/readyz?verbose` of one API server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Apiserver {
-    /// `/readyz` answered 200.
+pub struct ApiserverStatus {
+    /// `/readyz` returned 200.
     pub ready: bool,
-    /// `/livez?exclude=etcd` answered 200: the process itself is healthy, whatever the state of etcd.
+    /// `/livez?exclude=etcd` returned 200: the process itself is healthy, whatever the state of etcd.
     pub live: bool,
-    /// The failing checks in the answer of `/readyz`. Bounded by the probe.
-    pub failing: Vec<String>,
-    /// How long `/readyz` took to answer; the whole deadline if no answer came.
-    pub took: Duration,
+    /// The failing checks in the `/readyz` response. Bounded by the probe.
+    pub failing_checks: Vec<String>,
+    /// The latency of `/readyz`; the whole deadline if there was no response.
+    pub latency: Duration,
     /// The SHA-256 of the serving certificate, in hex; each node has its own.
     pub certificate_sha256: String,
     /// Until when the serving certificate is valid; `None`: it cannot be read.
     pub certificate_not_after: Option<UnixMs>,
 }
 
-/// The answer at the VIP.
+/// The response at the VIP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Vip {
-    /// `/readyz` answered 200.
+pub struct VipStatus {
+    /// `/readyz` returned 200.
     pub ready: bool,
     /// The SHA-256 of the serving certificate, in hex. It shows which node holds the VIP.
     pub certificate_sha256: String,
@@ -504,6 +506,6 @@ pub struct Vip {
     pub connect: Duration,
     /// How long the TLS handshake took.
     pub handshake: Duration,
-    /// How long `/readyz` took to answer.
+    /// The latency of `/readyz`.
     pub response: Duration,
 }

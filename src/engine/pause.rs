@@ -1,33 +1,32 @@
-//! A pause: defib starts nothing by itself for a while. An operator's command, a file, or a maintenance window pauses.
+//! Pauses: defib starts nothing automatically for a while. Set by an operator's command, a file, or a maintenance
+//! window.
 //!
-//! Left out: which pauses are active (`cluster`).
+//! `cluster` tracks which pauses are active.
 
 use std::time::Duration;
 
 use crate::action::ActionClass;
 use crate::time::UnixMs;
 
-/// The longest pause. So a forgotten pause ends by itself.
-pub const PAUSE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The longest pause, so that a forgotten pause ends by itself.
+pub const MAX_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// An active pause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pause {
-    /// What pauses.
+pub struct ClusterPause {
     pub kind: PauseKind,
     /// Who or what paused: an operator, the name of the file, or the maintenance window.
     pub by: String,
-    /// The reason.
     pub reason: String,
     /// When it began.
     pub since: UnixMs,
     /// When it ends; `None`: when the file is deleted.
     pub until: Option<UnixMs>,
-    /// Playbooks of this class and worse are not started.
-    pub holds: ActionClass,
+    /// Playbooks of this class or a riskier one are not started.
+    pub blocks_from: ActionClass,
 }
 
-/// What pauses.
+/// The source of a pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseKind {
     /// An operator's command.

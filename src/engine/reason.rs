@@ -1,68 +1,66 @@
 //! Reasons as data: why something is unknown, and why a check passes or blocks.
 //!
-//! An [`UnknownReason`] says why a condition is unknown, and decisions match on it. A [`Reason`] is a sentence whose
-//! figures are stored apart from its words. Both become text only in their `Display`, when they are shown or written to
-//! the journal. No decision reads that text, so a sentence can change without a change of behaviour.
+//! An [`UnknownReason`] says why a condition is unknown, and decisions match on it. A [`ReasonMessage`] is a message
+//! whose values are stored separately from its template. Both become text only in their `Display`, when they are shown
+//! or written to the journal. No decision reads that text, so rewording a message never changes behaviour.
 
 use std::fmt;
 use std::time::Duration;
 
-use crate::observation::{Failure, NodeName, ProbeKind, Why};
-use crate::time::Human;
+use crate::observation::{NodeName, ProbeFailure, ProbeKind, UnknownCause};
+use crate::time::HumanDuration;
 
 /// Why something is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UnknownReason {
     /// No source is configured for this probe.
-    NotAsked(ProbeKind),
-    /// The probe is configured and has not answered yet.
-    NotSeen(ProbeKind),
-    /// The newest answer is older than the probe's `max_age`.
+    NotConfigured(ProbeKind),
+    /// The probe is configured, but has no result yet.
+    NotObserved(ProbeKind),
+    /// The newest result is older than the probe's `max_age`.
     Stale {
-        /// The probe.
         probe: ProbeKind,
-        /// How old its newest answer is.
+        /// The age of the newest result.
         age: Duration,
     },
     /// defib's own side failed: its credential was refused, or it could not send the request.
-    OurSide {
-        /// The probe.
+    ObserverSide {
         probe: ProbeKind,
         /// What failed.
-        why: Why,
+        cause: UnknownCause,
     },
     /// The target failed, so it reported nothing.
     Failed {
-        /// The probe.
         probe: ProbeKind,
         /// How it failed.
-        failure: Failure,
+        failure: ProbeFailure,
     },
-    /// A rate needs two answers of this probe, and there is one.
-    OneLook(ProbeKind),
+    /// A rate needs two samples of this probe, and there is only one.
+    SingleSample(ProbeKind),
     /// The condition was seen, but has not lasted long enough to count; with its evidence.
-    Early(String),
-    /// The probe was answered, but the answer lacks what is needed.
-    Lacks(ProbeKind, Reason),
-    /// It is unknown for this node.
-    Of(NodeName, Box<UnknownReason>),
-    /// The answers of all probes together do not decide it.
-    Untold(Reason),
+    Pending(String),
+    /// The probe succeeded, but its result lacks the required data.
+    MissingData(ProbeKind, ReasonMessage),
+    /// The reason applies to this node.
+    OnNode(NodeName, Box<UnknownReason>),
+    /// The results of all probes together are inconclusive.
+    Undetermined(ReasonMessage),
 }
 
 impl UnknownReason {
-    /// Unknown for this node.
+    /// Attributes the reason to a node.
     #[must_use]
-    pub fn of(self, node: &NodeName) -> UnknownReason {
-        UnknownReason::Of(node.clone(), Box::new(self))
+    pub fn on_node(self, node: &NodeName) -> UnknownReason {
+        UnknownReason::OnNode(node.clone(), Box::new(self))
     }
 
-    /// The probe that no source is configured for. Then it stays unknown until an operator configures one.
+    /// Returns the probe for which no source is configured. The state stays unknown until an operator configures one.
     #[must_use]
-    pub fn not_asked(&self) -> Option<ProbeKind> {
+    pub fn unconfigured_probe(&self) -> Option<ProbeKind> {
         match self {
-            UnknownReason::NotAsked(probe) | UnknownReason::OurSide { probe, why: Why::Unreadable(_) } => Some(*probe),
-            UnknownReason::Of(_, why) => why.not_asked(),
+            UnknownReason::NotConfigured(probe)
+            | UnknownReason::ObserverSide { probe, cause: UnknownCause::Unreadable(_) } => Some(*probe),
+            UnknownReason::OnNode(_, cause) => cause.unconfigured_probe(),
             _ => None,
         }
     }
@@ -71,49 +69,49 @@ impl UnknownReason {
 impl fmt::Display for UnknownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            UnknownReason::NotAsked(probe) => match probe.configured_by() {
+            UnknownReason::NotConfigured(probe) => match probe.config_keys() {
                 Some(key) => write!(f, "defib.yaml has no {key}"),
                 None => write!(f, "defib does not check {}", probe.noun()),
             },
-            UnknownReason::NotSeen(probe) => write!(f, "defib has not checked {} yet", probe.noun()),
+            UnknownReason::NotObserved(probe) => write!(f, "defib has not checked {} yet", probe.noun()),
             UnknownReason::Stale { probe, age } => {
-                let limit = Human(probe.max_age());
-                write!(f, "defib last checked {} {} ago (limit {limit})", probe.noun(), Human(*age))
+                let limit = HumanDuration(probe.max_age());
+                write!(f, "defib last checked {} {} ago (limit {limit})", probe.noun(), HumanDuration(*age))
             }
-            UnknownReason::OurSide { probe, why } => write!(f, "{}: {why}", probe.noun()),
+            UnknownReason::ObserverSide { probe, cause } => write!(f, "{}: {cause}", probe.noun()),
             UnknownReason::Failed { probe, failure } => write!(f, "{}: {failure}", probe.noun()),
-            UnknownReason::OneLook(probe) => write!(f, "defib must check {} twice, and did so once", probe.noun()),
-            UnknownReason::Early(evidence) => write!(f, "seen, but not for long enough yet: {evidence}"),
-            UnknownReason::Lacks(probe, what) => write!(f, "{}: {what}", probe.noun()),
-            UnknownReason::Of(node, why) => write!(f, "{node}: {why}"),
-            UnknownReason::Untold(reason) => reason.fmt(f),
+            UnknownReason::SingleSample(probe) => write!(f, "defib must check {} twice, and did so once", probe.noun()),
+            UnknownReason::Pending(evidence) => write!(f, "seen, but not for long enough yet: {evidence}"),
+            UnknownReason::MissingData(probe, detail) => write!(f, "{}: {detail}", probe.noun()),
+            UnknownReason::OnNode(node, cause) => write!(f, "{node}: {cause}"),
+            UnknownReason::Undetermined(reason) => reason.fmt(f),
         }
     }
 }
 
-impl From<Reason> for UnknownReason {
-    fn from(reason: Reason) -> UnknownReason {
-        UnknownReason::Untold(reason)
+impl From<ReasonMessage> for UnknownReason {
+    fn from(reason: ReasonMessage) -> UnknownReason {
+        UnknownReason::Undetermined(reason)
     }
 }
 
-impl From<UnknownReason> for Reason {
-    fn from(why: UnknownReason) -> Reason {
-        reason!("{why}", why)
+impl From<UnknownReason> for ReasonMessage {
+    fn from(cause: UnknownReason) -> ReasonMessage {
+        reason!("{why}", why = cause)
     }
 }
 
-/// A sentence and its figures, stored separately; made by [`reason!`].
+/// A message template and its values, stored separately; created by [`reason!`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reason {
-    /// The sentence. It contains the name of each figure in braces.
-    words: &'static str,
-    figures: Vec<(&'static str, Figure)>,
+pub struct ReasonMessage {
+    /// The template, with the name of each value in braces.
+    template: &'static str,
+    values: Vec<(&'static str, MessageValue)>,
 }
 
-/// A value in a sentence.
+/// A value in a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Figure {
+pub enum MessageValue {
     /// A name, or a text from another program.
     Text(String),
     /// A number of things.
@@ -123,31 +121,31 @@ pub enum Figure {
     /// Why a part of the reason is unknown.
     Unknown(UnknownReason),
     /// Several reasons, and the separator between them.
-    Reasons(&'static str, Vec<Reason>),
+    Reasons(&'static str, Vec<ReasonMessage>),
 }
 
-impl Reason {
-    /// Only for [`reason!`], which proves that `words` names each figure.
+impl ReasonMessage {
+    /// Only for [`reason!`], which verifies that `template` names each value.
     #[doc(hidden)]
     #[must_use]
-    pub fn new(words: &'static str, figures: Vec<(&'static str, Figure)>) -> Reason {
-        Reason { words, figures }
+    pub fn new(template: &'static str, values: Vec<(&'static str, MessageValue)>) -> ReasonMessage {
+        ReasonMessage { template, values }
     }
 
-    /// The figures by name, in the order in which they were given.
-    pub fn figures(&self) -> impl Iterator<Item = (&'static str, &Figure)> {
-        self.figures.iter().map(|(name, figure)| (*name, figure))
+    /// Returns the values by name, in the order in which they were given.
+    pub fn values(&self) -> impl Iterator<Item = (&'static str, &MessageValue)> {
+        self.values.iter().map(|(name, value)| (*name, value))
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for ReasonMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut pieces = self.words.split('{');
+        let mut pieces = self.template.split('{');
         f.write_str(pieces.next().unwrap_or_default())?;
         for piece in pieces {
             let (name, rest) = piece.split_once('}').unwrap_or((piece, ""));
-            if let Some((_, figure)) = self.figures.iter().find(|(known, _)| *known == name) {
-                figure.fmt(f)?;
+            if let Some((_, value)) = self.values.iter().find(|(key, _)| *key == name) {
+                value.fmt(f)?;
             }
             f.write_str(rest)?;
         }
@@ -155,16 +153,16 @@ impl fmt::Display for Reason {
     }
 }
 
-impl fmt::Display for Figure {
+impl fmt::Display for MessageValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Figure::Text(text) => f.write_str(text),
-            Figure::Count(count) => count.fmt(f),
-            Figure::Time(time) => Human(*time).fmt(f),
-            Figure::Unknown(why) => why.fmt(f),
-            Figure::Reasons(between, reasons) => {
-                for (place, reason) in reasons.iter().enumerate() {
-                    f.write_str(if place == 0 { "" } else { between })?;
+            MessageValue::Text(text) => f.write_str(text),
+            MessageValue::Count(count) => count.fmt(f),
+            MessageValue::Time(time) => HumanDuration(*time).fmt(f),
+            MessageValue::Unknown(cause) => cause.fmt(f),
+            MessageValue::Reasons(separator, reasons) => {
+                for (index, reason) in reasons.iter().enumerate() {
+                    f.write_str(if index == 0 { "" } else { separator })?;
                     reason.fmt(f)?;
                 }
                 Ok(())
@@ -173,120 +171,118 @@ impl fmt::Display for Figure {
     }
 }
 
-/// Types that can be values in a sentence.
-pub trait ToFigure {
-    /// This value as a figure.
-    fn figure(&self) -> Figure;
+/// Types that can be values in a message.
+pub trait ToMessageValue {
+    fn to_value(&self) -> MessageValue;
 }
 
-impl ToFigure for Figure {
-    fn figure(&self) -> Figure {
+impl ToMessageValue for MessageValue {
+    fn to_value(&self) -> MessageValue {
         self.clone()
     }
 }
 
-impl<T: ToFigure + ?Sized> ToFigure for &T {
-    fn figure(&self) -> Figure {
-        (**self).figure()
+impl<T: ToMessageValue + ?Sized> ToMessageValue for &T {
+    fn to_value(&self) -> MessageValue {
+        (**self).to_value()
     }
 }
 
-impl ToFigure for String {
-    fn figure(&self) -> Figure {
-        Figure::Text(self.clone())
+impl ToMessageValue for String {
+    fn to_value(&self) -> MessageValue {
+        MessageValue::Text(self.clone())
     }
 }
 
-impl ToFigure for str {
-    fn figure(&self) -> Figure {
-        Figure::Text(self.to_owned())
+impl ToMessageValue for str {
+    fn to_value(&self) -> MessageValue {
+        MessageValue::Text(self.to_owned())
     }
 }
 
-impl ToFigure for u64 {
-    fn figure(&self) -> Figure {
-        Figure::Count(*self)
+impl ToMessageValue for u64 {
+    fn to_value(&self) -> MessageValue {
+        MessageValue::Count(*self)
     }
 }
 
-impl ToFigure for usize {
-    fn figure(&self) -> Figure {
-        Figure::Count(*self as u64)
+impl ToMessageValue for usize {
+    fn to_value(&self) -> MessageValue {
+        MessageValue::Count(*self as u64)
     }
 }
 
-impl ToFigure for Duration {
-    fn figure(&self) -> Figure {
-        Figure::Time(*self)
+impl ToMessageValue for Duration {
+    fn to_value(&self) -> MessageValue {
+        MessageValue::Time(*self)
     }
 }
 
-impl ToFigure for UnknownReason {
-    fn figure(&self) -> Figure {
-        Figure::Unknown(self.clone())
+impl ToMessageValue for UnknownReason {
+    fn to_value(&self) -> MessageValue {
+        MessageValue::Unknown(self.clone())
     }
 }
 
-impl ToFigure for Reason {
-    fn figure(&self) -> Figure {
-        Figure::Reasons("; ", vec![self.clone()])
+impl ToMessageValue for ReasonMessage {
+    fn to_value(&self) -> MessageValue {
+        MessageValue::Reasons("; ", vec![self.clone()])
     }
 }
 
-impl ToFigure for Vec<Reason> {
-    fn figure(&self) -> Figure {
-        Figure::Reasons("; ", self.clone())
+impl ToMessageValue for Vec<ReasonMessage> {
+    fn to_value(&self) -> MessageValue {
+        MessageValue::Reasons("; ", self.clone())
     }
 }
 
-/// Makes a [`Reason`] from a sentence and its figures, each given by name:
-/// `reason!("{node} booted {age} ago", node, age = up)`.
-/// It compiles only if the sentence and the figures have the same names.
+/// Creates a [`ReasonMessage`] from a template and its named values: `reason!("{node} booted {age} ago", node, age =
+/// up)`. Compiles only if the template and the values have the same names.
 macro_rules! reason {
     ($words:literal $(, $name:ident $(= $value:expr)?)* $(,)?) => {{
-        // `format_args!` rejects a figure that the sentence does not name. `names_only` rejects a name without a
-        // figure.
-        const _: () = assert!($crate::reason::names_only($words, &[$(stringify!($name)),*]));
+        // `format_args!` rejects a value that the template does not name. `uses_only_names` rejects a name without a
+        // value.
+        const _: () = assert!($crate::reason::uses_only_names($words, &[$(stringify!($name)),*]));
         let _ = || format_args!($words $(, $name = "")*).to_string();
-        $crate::reason::Reason::new(
+        $crate::reason::ReasonMessage::new(
             $words,
             vec![$((stringify!($name), $crate::reason::reason!(@value $name $(= $value)?))),*],
         )
     }};
-    (@value $name:ident) => { $crate::reason::ToFigure::figure(&$name) };
-    (@value $name:ident = $value:expr) => { $crate::reason::ToFigure::figure(&$value) };
+    (@value $name:ident) => { $crate::reason::ToMessageValue::to_value(&$name) };
+    (@value $name:ident = $value:expr) => { $crate::reason::ToMessageValue::to_value(&$value) };
 }
 pub(crate) use reason;
 
-/// Whether each name in braces is one of these.
-pub(crate) const fn names_only(words: &str, names: &[&str]) -> bool {
-    let (words, mut at) = (words.as_bytes(), 0);
-    while at < words.len() {
-        if words[at] == b'{' {
+/// Whether every name in braces is one of `names`.
+pub(crate) const fn uses_only_names(template: &str, names: &[&str]) -> bool {
+    let (template, mut offset) = (template.as_bytes(), 0);
+    while offset < template.len() {
+        if template[offset] == b'{' {
             let (mut known, mut index) = (false, 0);
             while index < names.len() {
-                known = known || stands_at(words, at + 1, names[index].as_bytes());
+                known = known || is_placeholder_at(template, offset + 1, names[index].as_bytes());
                 index += 1;
             }
             if !known {
                 return false;
             }
         }
-        at += 1;
+        offset += 1;
     }
     true
 }
 
-/// Whether this name is at this place, with the closing brace after it.
-const fn stands_at(words: &[u8], at: usize, name: &[u8]) -> bool {
+/// Whether `name` and a closing brace start at offset `offset`.
+const fn is_placeholder_at(template: &[u8], offset: usize, name: &[u8]) -> bool {
     let mut index = 0;
     while index < name.len() {
-        if at + index >= words.len() || words[at + index] != name[index] {
+        if offset + index >= template.len() || template[offset + index] != name[index] {
             return false;
         }
         index += 1;
     }
-    at + index < words.len() && words[at + index] == b'}'
+    offset + index < template.len() && template[offset + index] == b'}'
 }
 
 #[cfg(test)]
@@ -294,26 +290,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_stay_apart_until_the_sentence_is_read() {
+    fn values_stay_separate_until_the_message_is_rendered() {
         let (node, age) = ("cp1", Duration::from_secs(160));
-        let why = UnknownReason::NotAsked(ProbeKind::EtcdStatus).of(&"cp2".to_owned());
+        let cause = UnknownReason::NotConfigured(ProbeKind::EtcdStatus).on_node(&"cp2".to_owned());
         let reason =
-            reason!("{node} booted {age} ago ({why}), {left} left", node, age, left = 3_usize, why = why.clone());
+            reason!("{node} booted {age} ago ({why}), {left} left", node, age, left = 3_usize, why = cause.clone());
         assert_eq!(reason.to_string(), "cp1 booted 2m40s ago (cp2: defib.yaml has no `etcd` or `talos`), 3 left");
-        let figures: Vec<_> = reason.figures().collect();
-        assert_eq!(figures[1], ("age", &Figure::Time(age)));
-        assert_eq!(figures[3], ("why", &Figure::Unknown(why)));
+        let values: Vec<_> = reason.values().collect();
+        assert_eq!(values[1], ("age", &MessageValue::Time(age)));
+        assert_eq!(values[3], ("why", &MessageValue::Unknown(cause)));
         let both = reason!("one view alone: {views}", views = vec![reason!("a"), reason!("b")]);
         assert_eq!(both.to_string(), "one view alone: a; b");
     }
 
     #[test]
-    fn a_decision_reads_the_variant_and_not_the_words() {
+    fn decisions_read_the_variant_and_not_the_text() {
         let node = "cp1".to_owned();
-        assert_eq!(UnknownReason::NotAsked(ProbeKind::Vip).of(&node).not_asked(), Some(ProbeKind::Vip));
-        let our_side = |why| UnknownReason::OurSide { probe: ProbeKind::EtcdLeaders, why }.not_asked();
-        assert_eq!(our_side(Why::Unreadable(String::new())), Some(ProbeKind::EtcdLeaders));
-        assert_eq!(our_side(Why::OwnSide(String::new())), None);
-        assert_eq!(UnknownReason::from(reason!("it was not asked")).of(&node).not_asked(), None);
+        assert_eq!(
+            UnknownReason::NotConfigured(ProbeKind::Vip).on_node(&node).unconfigured_probe(),
+            Some(ProbeKind::Vip)
+        );
+        let unconfigured_for =
+            |cause| UnknownReason::ObserverSide { probe: ProbeKind::EtcdLeaders, cause }.unconfigured_probe();
+        assert_eq!(unconfigured_for(UnknownCause::Unreadable(String::new())), Some(ProbeKind::EtcdLeaders));
+        assert_eq!(unconfigured_for(UnknownCause::LocalError(String::new())), None);
+        assert_eq!(UnknownReason::from(reason!("it was not asked")).on_node(&node).unconfigured_probe(), None);
     }
 }

@@ -1,107 +1,97 @@
-//! What the engine writes to the journal: what it saw, decided and did.
+//! Journal records: what the engine observed, decided and did.
 //!
-//! Left out: the format of a row (`journal`), which has its own version.
+//! The row format is defined in `journal` and is versioned separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::action::{Action, ActionClass};
 use crate::finding::FindingKey;
-use crate::harm::Harm;
-use crate::observation::{Changed, ClusterId, NodeName};
-use crate::route::Route;
+use crate::observation::{ClusterChange, ClusterId, NodeName};
+use crate::regression::Regression;
+use crate::route::ApiRoute;
 use crate::time::UnixMs;
 
-/// An event for the journal and for people.
+/// An event that is written to the journal and shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Record {
+pub enum JournalRecord {
     /// A finding opened or closed.
     Finding {
-        /// The finding.
         key: FindingKey,
-        /// Opened, or closed.
+        /// `true` if the finding opened, `false` if it closed.
         opened: bool,
-        /// It opened because it comes and goes, although no single flap lasted long enough.
-        passes: bool,
-        /// The evidence when it opened.
+        /// The finding opened because it is flapping, although no single occurrence lasted long enough.
+        flapping: bool,
+        /// The evidence at the time the finding opened.
         text: String,
-        /// The number of the node's virtual machine when it opened, for the commands that a person types later.
-        vm: Option<u64>,
-        /// The number of the guest that used most of its host's processors then, for the same purpose.
-        neighbour: Option<u64>,
-        /// What the other placeholders in its steps stood for then, by name.
-        values: BTreeMap<String, String>,
+        /// The node's VM ID when the finding opened, for the commands suggested to the operator later.
+        vm_id: Option<u64>,
+        /// The ID of the guest that used the most CPU on the hypervisor host at that time, for the same commands.
+        busiest_guest_id: Option<u64>,
+        /// The values of the other placeholders in the suggested steps at that time, by name.
+        template_vars: BTreeMap<String, String>,
     },
     /// An incident opened, changed or closed.
     Incident {
-        /// Its ID, such as `I-7`.
+        /// The incident ID, such as `I-7`.
         incident: String,
-        /// Its state.
         state: IncidentState,
-        /// Its root; `None`: it is closed.
+        /// The root cause; `None` if the incident is closed.
         root: Option<FindingKey>,
-        /// Its open findings.
+        /// The incident's open findings.
         findings: Vec<FindingKey>,
-        /// What changed, in words.
+        /// A description of the change.
         text: String,
     },
-    /// A block began or ended.
-    Hold {
-        /// The playbook that is blocked.
+    /// A blocker was raised or cleared.
+    Blocker {
+        /// The blocked playbook.
         playbook: String,
-        /// The node.
         node: NodeName,
-        /// The check that blocks it.
+        /// The check that blocks the playbook.
         check: &'static str,
-        /// It began, or it ended.
+        /// `true` if the blocker was raised, `false` if it was cleared.
         raised: bool,
-        /// Why, with figures.
+        /// The reason, with measured values.
         text: String,
-        /// When the block ends, in words.
-        lifts: String,
+        /// A description of what clears the blocker.
+        unblock_condition: String,
         /// The playbook has nothing to do on this node, so it does not count as blocked there.
-        elsewhere: bool,
-        /// The mode `act` and a permission in the configuration would lift it.
+        not_applicable: bool,
+        /// Mode `act` and a permission in the configuration would clear the blocker.
         lacks_permission: bool,
     },
-    /// A run was chosen. It starts after a while unless somebody pauses it.
+    /// A run was selected. It starts after a delay unless an operator pauses it.
     Announced {
         /// The run's ID.
         run: String,
-        /// The playbook.
         playbook: String,
-        /// The node.
         node: NodeName,
-        /// When it starts, in words.
+        /// A description of when the run starts.
         text: String,
     },
-    /// A run was chosen, its checks passed with fresh probes, and its step is being reserved.
+    /// A run was selected, its checks passed with fresh probes, and its step is being reserved.
     Decision {
         /// The run's ID, such as `R-3`.
         run: String,
-        /// Its incident.
         incident: Option<String>,
-        /// The playbook.
         playbook: String,
-        /// The node.
         node: NodeName,
-        /// The operator who started it; `None`: defib itself.
-        by: Option<String>,
-        /// Each check that passed, with its figures.
-        passed: Vec<(&'static str, String)>,
+        /// The operator who started the run; `None` if defib started it.
+        operator: Option<String>,
+        /// Each check that passed, with its measured values.
+        passed_checks: Vec<(&'static str, String)>,
         /// The playbook was tested only in simulation.
         unproven: bool,
     },
     /// A run ended.
     Run {
-        /// Its ID.
         run: String,
-        /// Its result.
-        state: RunEnd,
-        /// The result in words, with figures.
+        state: RunOutcome,
+        /// A description of the result, with measured values.
         text: String,
-        /// The findings that it left open; `None`: nothing follows from it.
-        left: Option<Left>,
+        /// The findings that the run left open; `None` if there is no follow-up.
+        unresolved: Option<UnresolvedFindings>,
     },
     /// A step ended.
     Outcome {
@@ -111,89 +101,74 @@ pub enum Record {
         step: StepId,
         /// The action and the node.
         action: String,
-        /// The result.
-        outcome: Outcome,
+        outcome: StepOutcome,
     },
-    /// An operator's command that changes something.
-    Command {
-        /// The operator.
-        by: String,
-        /// The command.
-        order: Order,
-    },
-    /// Something got worse after a step. defib does nothing more in the cluster until an operator acknowledges it.
-    Harm(Harm),
-    /// Somebody changed something in the cluster.
-    Changed(Changed),
+    /// An operator command that changes state.
+    Command { operator: String, command: RecordedCommand },
+    /// A regression followed a step. defib takes no further action in the cluster until an operator acknowledges it.
+    Harm(Regression),
+    /// A change was detected in the cluster.
+    Changed(ClusterChange),
     /// The route to the API servers changed.
     Route {
-        /// The whole new route. defib starts with it after a restart.
-        route: Route,
-        /// What changed, in words.
+        /// The complete new route, which defib restores after a restart.
+        route: ApiRoute,
+        /// A description of the change.
         text: String,
     },
 }
 
-/// What a run left open, and so how far its escalation has come on that node. It ends when the findings close, or when
-/// an operator acknowledges it.
+/// The findings that a run left open, which determine the escalation level on that node. Cleared when the findings
+/// close or an operator acknowledges them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Left {
-    /// The playbook.
+pub struct UnresolvedFindings {
     pub playbook: String,
-    /// The node on which it ran.
+    /// The node on which the playbook ran.
     pub node: NodeName,
     /// The findings that are still open; at least one.
     pub findings: BTreeSet<FindingKey>,
 }
 
-/// A command as it is written to the journal: what it changed in one cluster.
+/// An operator command as recorded in the journal: its effect on one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Order {
-    /// defib starts nothing by itself for a while.
+pub enum RecordedCommand {
+    /// Suspends automatic runs for a limited time.
     Pause {
-        /// The reason.
         reason: String,
         /// When the pause ends.
         until: UnixMs,
-        /// The command was for all clusters.
-        all: bool,
+        /// The command applied to all clusters.
+        all_clusters: bool,
     },
-    /// The pause has ended.
+    /// Ends the pause.
     Resume,
     /// An exhausted playbook may run again on a node.
-    Ack {
-        /// The playbook.
-        playbook: String,
-        /// The node.
-        node: NodeName,
-    },
+    Ack { playbook: String, node: NodeName },
     /// An operator started a run.
     Recover {
-        /// Its ID.
+        /// The run ID.
         run: String,
-        /// The playbook.
         playbook: String,
-        /// The node.
         node: NodeName,
         /// The run skips the playbook's `for`.
-        waive_for: bool,
+        skip_wait: bool,
         /// The run ignores the limits.
-        pass_limits: bool,
+        ignore_limits: bool,
     },
 }
 
-/// An incident's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IncidentState {
-    /// Nothing is being done about it.
+    /// No recovery is in progress.
     Open,
-    /// A run is under way.
+    /// A run is in progress.
     Recovering,
     /// A run has ended and is being verified.
     Verifying,
-    /// A playbook for it is exhausted, or its escalation has no further level. An operator must acknowledge it (`ack`).
+    /// A playbook for the incident is exhausted, or its escalation has no further level. An operator must acknowledge
+    /// it (`ack`).
     Exhausted,
-    /// All its findings have been unknown for 15 minutes, so defib does not know whether it is over.
+    /// All findings have been unknown for 15 minutes, so defib cannot tell whether the incident is over.
     Unverifiable,
     /// All its findings are closed.
     Closed,
@@ -214,61 +189,61 @@ impl fmt::Display for IncidentState {
 
 /// How a run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RunEnd {
-    /// The finding that called for it closed, and stayed closed.
+pub enum RunOutcome {
+    /// The triggering finding closed and stayed closed.
     Recovered,
-    /// Helped, not enough: the node's API server is back, but the VIP leads people to another one that is broken.
-    Helped,
+    /// The node's API server is back, but the VIP routes clients to another API server that is broken.
+    PartiallyRecovered,
     /// The finding did not close in time, or a step failed.
     Failed,
-    /// The run had succeeded, but the finding opened again soon. This is recorded after the run's end.
-    CameBack,
+    /// The run had succeeded, but the finding reopened soon afterwards. Recorded after the run has ended.
+    Recurred,
     /// The target refused the step, and nothing was changed.
     Refused,
     /// A check no longer passed, or the journal refused the reservation. No step was started.
     Withdrawn,
-    /// No step was to change anything, and all steps were handed out.
-    Told,
-    /// defib lost the connection during its step, so the step was left half done.
-    CutOff,
+    /// The run had no mutating steps, and all of its steps were dispatched.
+    InstructionsIssued,
+    /// defib lost the connection during a step, which was left incomplete.
+    Interrupted,
 }
 
-impl RunEnd {
-    /// All ends, in no particular order.
-    pub const ALL: [RunEnd; 8] = [
-        RunEnd::Recovered,
-        RunEnd::Helped,
-        RunEnd::Failed,
-        RunEnd::CameBack,
-        RunEnd::Refused,
-        RunEnd::Withdrawn,
-        RunEnd::Told,
-        RunEnd::CutOff,
+impl RunOutcome {
+    /// All outcomes, in no particular order.
+    pub const ALL: [RunOutcome; 8] = [
+        RunOutcome::Recovered,
+        RunOutcome::PartiallyRecovered,
+        RunOutcome::Failed,
+        RunOutcome::Recurred,
+        RunOutcome::Refused,
+        RunOutcome::Withdrawn,
+        RunOutcome::InstructionsIssued,
+        RunOutcome::Interrupted,
     ];
 
-    /// The end with this name, as in the journal.
+    /// Parses the name used in the journal.
     #[must_use]
-    pub fn named(name: &str) -> Option<RunEnd> {
-        RunEnd::ALL.into_iter().find(|end| end.to_string() == name)
+    pub fn from_name(name: &str) -> Option<RunOutcome> {
+        RunOutcome::ALL.into_iter().find(|outcome| outcome.to_string() == name)
     }
 }
 
-impl fmt::Display for RunEnd {
+impl fmt::Display for RunOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            RunEnd::Recovered => "recovered",
-            RunEnd::Helped => "helped",
-            RunEnd::Failed => "failed",
-            RunEnd::CameBack => "came-back",
-            RunEnd::Refused => "refused",
-            RunEnd::Withdrawn => "withdrawn",
-            RunEnd::Told => "told",
-            RunEnd::CutOff => "cut-off",
+            RunOutcome::Recovered => "recovered",
+            RunOutcome::PartiallyRecovered => "helped",
+            RunOutcome::Failed => "failed",
+            RunOutcome::Recurred => "came-back",
+            RunOutcome::Refused => "refused",
+            RunOutcome::Withdrawn => "withdrawn",
+            RunOutcome::InstructionsIssued => "told",
+            RunOutcome::Interrupted => "cut-off",
         })
     }
 }
 
-/// A step's ID: unique over all clusters and processes that write one journal.
+/// A step ID, unique across all clusters and processes that write to one journal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StepId(pub String);
 
@@ -280,93 +255,80 @@ impl fmt::Display for StepId {
 
 /// How a step ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    /// It was carried out, as far as the target reports.
+pub enum StepOutcome {
+    /// The target reported that the step was executed.
     Done(String),
-    /// It was never sent, or failed before it changed anything.
+    /// The step was never sent, or failed before it changed anything.
     Failed(String),
-    /// The target refused it and changed nothing.
+    /// The target refused the step and changed nothing.
     Refused(String),
-    /// The result is unknown. It may have been carried out.
+    /// The result is unknown. The step may have been executed.
     Unknown(String),
-    /// It was reserved and not started.
+    /// The step was reserved but not started.
     Withdrawn(String),
 }
 
-impl Outcome {
+impl StepOutcome {
     /// The public name.
     #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
-            Outcome::Done(_) => "done",
-            Outcome::Failed(_) => "failed",
-            Outcome::Refused(_) => "refused",
-            Outcome::Unknown(_) => "unknown",
-            Outcome::Withdrawn(_) => "withdrawn",
+            StepOutcome::Done(_) => "done",
+            StepOutcome::Failed(_) => "failed",
+            StepOutcome::Refused(_) => "refused",
+            StepOutcome::Unknown(_) => "unknown",
+            StepOutcome::Withdrawn(_) => "withdrawn",
         }
     }
 
     /// Whether the step certainly changed nothing.
     #[must_use]
     pub fn changed_nothing(&self) -> bool {
-        matches!(self, Outcome::Failed(_) | Outcome::Refused(_) | Outcome::Withdrawn(_))
+        matches!(self, StepOutcome::Failed(_) | StepOutcome::Refused(_) | StepOutcome::Withdrawn(_))
     }
 
-    /// The details in words.
     #[must_use]
     pub fn detail(&self) -> &str {
         match self {
-            Outcome::Done(text)
-            | Outcome::Failed(text)
-            | Outcome::Refused(text)
-            | Outcome::Unknown(text)
-            | Outcome::Withdrawn(text) => text,
+            StepOutcome::Done(text)
+            | StepOutcome::Failed(text)
+            | StepOutcome::Refused(text)
+            | StepOutcome::Unknown(text)
+            | StepOutcome::Withdrawn(text) => text,
         }
     }
 }
 
 /// A step that defib intends to run: the reservation and the intent in one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Intent {
-    /// The step's ID.
+pub struct StepIntent {
     pub step: StepId,
     /// The run's ID.
     pub run: String,
-    /// Its incident.
     pub incident: Option<String>,
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The playbook.
     pub playbook: String,
-    /// The action.
     pub action: Action,
-    /// How much it can hurt.
+    /// The action's risk class.
     pub class: ActionClass,
-    /// The node.
     pub node: NodeName,
-    /// When it was reserved.
-    pub at: UnixMs,
+    pub reserved_at: UnixMs,
 }
 
-/// What must be written in one transaction.
+/// Journal writes that must be committed in one transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Batch {
-    /// The batch's number within its cluster.
+pub struct JournalBatch {
+    /// The batch's sequence number within its cluster.
     pub id: u64,
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The time of the batch.
-    pub at: UnixMs,
-    /// Intents. None of their steps starts before the batch is durable.
-    pub intents: Vec<Intent>,
-    /// The results of steps.
-    pub outcomes: Vec<(StepId, Outcome)>,
-    /// The events.
-    pub records: Vec<Record>,
+    pub timestamp: UnixMs,
+    /// None of these steps starts before the batch is durable.
+    pub intents: Vec<StepIntent>,
+    pub outcomes: Vec<(StepId, StepOutcome)>,
+    pub records: Vec<JournalRecord>,
 }
 
-impl Batch {
-    /// There is nothing to write.
+impl JournalBatch {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.intents.is_empty() && self.outcomes.is_empty() && self.records.is_empty()

@@ -1,119 +1,135 @@
-//! The repair of a service that an interrupted restart by defib left stopped. No file contains this playbook.
+//! The built-in playbook that starts a service which an interrupted restart by defib left stopped. It has no playbook
+//! file.
 //!
 //! Talos stops a service and starts it again only if the caller of the restart is still connected. If defib is killed
 //! or disconnected in between, the service stays stopped, and no part of Talos starts it. The repair completes a step
-//! that was permitted, so the playbook needs no permission of its own. Every guard and limit applies, and it is
-//! reserved, durable and verified like any other run.
+//! that was already permitted, so the playbook needs no permission of its own. Every guard and limit applies, and the
+//! run is reserved, persisted and verified like any other.
 //!
-//! It runs once for each restart, and only if nothing else can be the cause: the restart is the newest action of defib
-//! on the node and at most minutes old, nobody paused the cluster since, the machine has not rebooted since, and the
-//! service has not run since. defib does not start a service that somebody else stopped.
+//! The repair runs once per restart, and only if there is no other possible cause: the restart is defib's latest action
+//! on the node and at most minutes old, the cluster has not been paused since, the machine has not rebooted since, and
+//! the service has not run since. defib never starts a service that somebody else stopped.
 
 use std::time::Duration;
 
 use crate::action::Action;
-use crate::check::undisturbed::RUNNING;
-use crate::check::{Case, Check};
+use crate::blocker::{Blocker, UnblockCondition};
+use crate::check::undisturbed::STAGE_RUNNING;
+use crate::check::{CheckContext, SafetyCheck};
 use crate::diagnosis::machine::kubelet_left_stopped;
-use crate::hold::{Hold, Lift};
-use crate::ledger::{LONGEST_WINDOW, REPAIR_OF, Undone};
-use crate::limit::{Limit, Limits};
-use crate::observation::{ProbeKind, Target};
-use crate::playbook::{Playbook, Requirement, Verify, When};
-use crate::proof::Proof;
-use crate::reason::{Reason, reason};
+use crate::ledger::{InterruptedRestart, LONGEST_WINDOW, REPAIR_PREFIX};
+use crate::limit::{PlaybookLimits, RateLimit};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verification};
+use crate::proof::PlaybookProof;
+use crate::reason::{ReasonMessage, reason};
 
-/// defib does not start a service again after this time, because somebody may rely on its being stopped by then.
-const WITHIN: Duration = Duration::from_secs(15 * 60);
-/// Talos answers a start at once.
-const DEADLINE: Duration = Duration::from_secs(30);
-/// Starts the service that this run's restart left stopped.
-pub(crate) fn playbook(undone: &Undone<'_>) -> Playbook {
+/// After this time defib no longer starts the service, because somebody may rely on it being stopped.
+const MAX_RESTART_AGE: Duration = Duration::from_secs(15 * 60);
+/// Talos responds to a start request immediately.
+const START_DEADLINE: Duration = Duration::from_secs(30);
+/// Builds the playbook that starts the service which `restart` left stopped.
+pub(crate) fn build_playbook(restart: &InterruptedRestart<'_>) -> Playbook {
     let rule = &kubelet_left_stopped::RULE;
-    let once = Limit { count: 1, window: LONGEST_WINDOW };
+    let once = RateLimit { count: 1, window: LONGEST_WINDOW };
     Playbook {
-        name: format!("{REPAIR_OF}{}", undone.run),
-        when: When { finding: rule, for_: Duration::ZERO },
-        require: vec![Requirement { check: &CHECK, duration: None }],
-        // The restarts that it completes have their own limits.
-        limits: Limits { per_node: once, per_cluster: once, cooldown: Duration::ZERO },
-        veto: Duration::ZERO,
-        steps: vec![Action::StartService { service: undone.service, deadline: DEADLINE }],
-        verify: Verify { cleared: vec![rule], within: Duration::from_secs(60), steady_for: Duration::from_secs(20) },
+        name: format!("{REPAIR_PREFIX}{}", restart.run),
+        trigger: PlaybookTrigger { finding: rule, open_for: Duration::ZERO },
+        requirements: vec![RequiredCheck { check: &OWN_RESTART_CHECK, duration: None }],
+        // The restarts that this playbook completes have their own limits.
+        limits: PlaybookLimits { per_node: once, per_cluster: once, cooldown: Duration::ZERO },
+        veto_window: Duration::ZERO,
+        steps: vec![Action::StartService { service: restart.service, deadline: START_DEADLINE }],
+        verify: Verification {
+            cleared: vec![rule],
+            within: Duration::from_secs(60),
+            steady_for: Duration::from_secs(20),
+        },
         on_failure: None,
-        proof: Proof::Drilled { test: "drill::lost_caller", often: "in ten rounds of every test run" },
-        text: String::new(),
-        repairs: Some(undone.run.to_owned()),
+        proof: PlaybookProof::LabTested { test: "drill::lost_caller", success_rate: "in ten rounds of every test run" },
+        source: String::new(),
+        repairs: Some(restart.run.to_owned()),
     }
 }
 
-/// Nothing except defib's own restart can be the cause.
-static CHECK: Check = Check {
+/// Passes only if defib's own restart is the only possible cause.
+static OWN_RESTART_CHECK: SafetyCheck = SafetyCheck {
     name: "ours-to-end",
-    meaning: "the interrupted restart is the last thing that defib did on the node, at most 15 minutes old, nobody paused the cluster since, the machine has not booted since, and its stage is running",
+    description: "the interrupted restart is the last thing that defib did on the node, at most 15 minutes old, nobody paused the cluster since, the machine has not booted since, and its stage is running",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
+fn required_probes(context: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     [ProbeKind::TalosServices, ProbeKind::TalosMachine, ProbeKind::TalosStage]
-        .map(|kind| (case.target(), kind))
+        .map(|kind| (context.probe_target(), kind))
         .to_vec()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let (view, node) = (&case.view, case.patient);
-    let run = case.playbook.repairs.as_deref().unwrap_or_default();
-    let Some(undone) = case.ledger.undone(view.cluster, node, case.now).filter(|one| one.run == run) else {
-        return CHECK.hold(reason!("{run} is not the last thing that defib did on {node}", run, node), Lift::Person);
+fn evaluate(context: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let (view, node) = (&context.view, context.target_node);
+    let run = context.playbook.repairs.as_deref().unwrap_or_default();
+    let Some(restart) =
+        context.ledger.interrupted_restart(view.cluster, node, context.now).filter(|restart| restart.run == run)
+    else {
+        return OWN_RESTART_CHECK.block(
+            reason!("{run} is not the last thing that defib did on {node}", run, node),
+            UnblockCondition::OperatorChange,
+        );
     };
-    let age = undone.age;
-    if undone.age > WITHIN {
-        return CHECK.hold(
+    let age = restart.age;
+    if restart.age > MAX_RESTART_AGE {
+        return OWN_RESTART_CHECK.block(
             reason!(
                 "{run} was {age} ago, and defib completes a restart only within {within}",
                 run,
                 age,
-                within = WITHIN
+                within = MAX_RESTART_AGE
             ),
-            Lift::Person,
+            UnblockCondition::OperatorChange,
         );
     }
-    if undone.paused {
-        return CHECK.hold(
+    if restart.paused {
+        return OWN_RESTART_CHECK.block(
             reason!("{cluster} was paused after {run}, so somebody may be working on {node}. If nobody is: `talosctl -n ADDRESS-OF-{node} service kubelet start`", cluster = view.cluster, run, node),
-            Lift::Person,
+            UnblockCondition::OperatorChange,
         );
     }
-    match view.up_for(node) {
+    match view.uptime(node) {
         None => {
-            let why = view.why(node, ProbeKind::TalosMachine);
-            return CHECK.hold(
-                reason!("defib cannot tell whether {node} booted since {run}: {why}", node, run, why),
-                Lift::Fresh(ProbeKind::TalosMachine),
+            let cause = view.unknown_reason(node, ProbeKind::TalosMachine);
+            return OWN_RESTART_CHECK.block(
+                reason!("defib cannot tell whether {node} booted since {run}: {why}", node, run, why = cause),
+                UnblockCondition::FreshProbe(ProbeKind::TalosMachine),
             );
         }
-        Some(up) if up <= undone.age => {
-            return CHECK.hold(reason!("{node} booted {up} ago, after {run}", node, up, run), Lift::Person);
+        Some(uptime) if uptime <= restart.age => {
+            return OWN_RESTART_CHECK.block(
+                reason!("{node} booted {up} ago, after {run}", node, up = uptime, run),
+                UnblockCondition::OperatorChange,
+            );
         }
         Some(_) => {}
     }
-    let asked = view.settings.sources.contains(&ProbeKind::TalosStage);
+    let stage_probed = view.settings.enabled_probes.contains(&ProbeKind::TalosStage);
     match view.stage(node) {
-        Ok(RUNNING) => {}
+        Ok(STAGE_RUNNING) => {}
         Ok(stage) => {
-            return CHECK.hold(reason!("Talos reports the stage of {node} as {stage}", node, stage), Lift::Patient);
+            return OWN_RESTART_CHECK.block(
+                reason!("Talos reports the stage of {node} as {stage}", node, stage),
+                UnblockCondition::NodeStateChange,
+            );
         }
-        Err(why) if asked => {
-            return CHECK.hold(
-                reason!("defib cannot tell whether {node} is being upgraded or rebooted: {why}", node, why),
-                Lift::Fresh(ProbeKind::TalosStage),
+        Err(cause) if stage_probed => {
+            return OWN_RESTART_CHECK.block(
+                reason!("defib cannot tell whether {node} is being upgraded or rebooted: {why}", node, why = cause),
+                UnblockCondition::FreshProbe(ProbeKind::TalosStage),
             );
         }
         Err(_) => {}
     }
-    let note = if asked { "" } else { " (defib does not check the machine's stage)" };
+    let note = if stage_probed { "" } else { " (defib does not check the machine's stage)" };
     Ok(reason!(
         "{run}, {age} ago, is the last thing that defib did on {node}, which has not booted since{note}",
         run,
@@ -128,22 +144,24 @@ mod tests {
     use super::*;
     use crate::action::ActionClass;
     use crate::action::RestartableService;
-    use crate::check::Guards;
-    use crate::diagnosis::machine::kubelet_left_stopped::left_stopped;
-    use crate::ledger::{Effect, Ledger, Reservation, Unheard};
-    use crate::observation::{Facts, Observation, Path, Seen, Service, TalosMachine, TalosServices};
-    use crate::settings::{ClusterSettings, Mode};
-    use crate::time::{Now, Tick, UnixMs};
-    use crate::view::{Elsewhere, View};
-    use crate::world::World;
+    use crate::check::GuardSet;
+    use crate::diagnosis::machine::kubelet_left_stopped::find_interrupted_restart;
+    use crate::ledger::{ActionLedger, Reservation, RunEffect, UnconfirmedRestart};
+    use crate::observation::{
+        Observation, ProbeData, ProbeOutcome, ProbePath, TalosMachine, TalosService, TalosServices,
+    };
+    use crate::settings::{ClusterSettings, OperatingMode};
+    use crate::store::ObservationStore;
+    use crate::time::{ClockReading, MonotonicTime, UnixMs};
+    use crate::view::{ClusterView, FleetContext};
 
-    const NOW: Now = Now { mono: Tick(100_000_000), wall: UnixMs(900_000_000) };
+    const NOW: ClockReading = ClockReading { mono: MonotonicTime(100_000_000), wall: UnixMs(900_000_000) };
 
     fn ago(seconds: u64) -> UnixMs {
         NOW.wall.before(Duration::from_secs(seconds))
     }
 
-    fn row(run: &str, playbook: &str, age_s: u64, unheard: Option<Unheard>) -> Reservation {
+    fn reservation(run: &str, playbook: &str, age_s: u64, unconfirmed: Option<UnconfirmedRestart>) -> Reservation {
         Reservation {
             cluster: "prod".to_owned(),
             node: "cp1".to_owned(),
@@ -152,108 +170,144 @@ mod tests {
             class: ActionClass::Service,
             at: ago(age_s),
             age: Some(Duration::from_secs(age_s)),
-            ended: Effect::Unverified,
+            effect: RunEffect::Unverified,
             action: String::new(),
-            unheard,
+            unconfirmed_restart: unconfirmed,
             changed_nothing: false,
         }
     }
 
-    /// Whether the kubelet counts as left stopped by R-7, and the result of the repair's own check.
-    fn judged(rows: Vec<Reservation>, state: &str, ran_ago_s: u64, up_s: u64) -> (bool, Result<(), String>) {
+    /// Returns whether the kubelet counts as left stopped by R-7, and the result of the repair's own check.
+    fn evaluate_repair(
+        reservations: Vec<Reservation>,
+        state: &str,
+        ran_ago_s: u64,
+        uptime_s: u64,
+    ) -> (bool, Result<(), String>) {
         let (cluster, node) = ("prod".to_owned(), "cp1".to_owned());
         let sources = [ProbeKind::TalosServices, ProbeKind::TalosMachine];
         let settings =
-            ClusterSettings { nodes: vec![node.clone()], sources: sources.into(), ..ClusterSettings::default() };
-        let mut world = World::default();
+            ClusterSettings { nodes: vec![node.clone()], enabled_probes: sources.into(), ..ClusterSettings::default() };
+        let mut store = ObservationStore::default();
         let ran_at = Some(ago(ran_ago_s));
-        let kubelet = Service {
+        let kubelet = TalosService {
             was_healthy: true,
             id: "kubelet".to_owned(),
             state: state.to_owned(),
             healthy: None,
             ran_at,
-            said: String::new(),
+            last_event: String::new(),
         };
         let services = TalosServices { services: vec![kubelet], ..TalosServices::default() };
-        let boot_time_s = ago(up_s).0.unsigned_abs() / 1_000;
+        let boot_time_s = ago(uptime_s).0.unsigned_abs() / 1_000;
         let machine = TalosMachine { boot_time_s, ..TalosMachine::default() };
-        let facts = [Facts::TalosServices(services), Facts::TalosMachine(Box::new(machine))];
+        let facts = [ProbeData::TalosServices(services), ProbeData::TalosMachine(Box::new(machine))];
         for (kind, facts) in sources.into_iter().zip(facts) {
-            let (target, at) = (Target::Node(cluster.clone(), node.clone()), NOW.mono);
-            world.fold(Observation { target, path: Path::Talos, kind, sent: at, at, seen: Seen::Healthy(facts) });
+            let (target, at) = (ProbeTarget::Node(cluster.clone(), node.clone()), NOW.mono);
+            store.observe(Observation {
+                target,
+                path: ProbePath::Talos,
+                kind,
+                sent_at: at,
+                finished_at: at,
+                outcome: ProbeOutcome::Healthy(facts),
+            });
         }
-        let ledger = Ledger::open(rows, &[], NOW);
-        let view = View {
+        let ledger = ActionLedger::open(reservations, &[], NOW);
+        let view = ClusterView {
             cluster: &cluster,
             settings: &settings,
-            world: &world,
+            store: &store,
             ledger: &ledger,
-            elsewhere: Elsewhere::default(),
+            fleet: FleetContext::default(),
             now: NOW.mono,
             wall: NOW.wall,
-            seen_once: false,
-            ages: true,
-            hearsay: None,
+            one_shot: false,
+            enforce_freshness: true,
+            unverified_log: None,
         };
         let service = RestartableService::Kubelet;
-        let left = left_stopped(&view, &node, service).unwrap();
-        let seven = Undone { run: "R-7", service, age: Duration::ZERO, paused: false };
-        let playbook = playbook(&seven);
-        let case = Case {
-            alike: &[],
+        let stopped = find_interrupted_restart(&view, &node, service).unwrap();
+        let restart = InterruptedRestart { run: "R-7", service, age: Duration::ZERO, paused: false };
+        let repair = build_playbook(&restart);
+        let context = CheckContext {
+            similar_nodes: &[],
             view,
-            playbook: &playbook,
-            patient: &node,
-            guards: Guards::default(),
+            playbook: &repair,
+            target_node: &node,
+            guards: GuardSet::default(),
             ledger: &ledger,
-            mode: Mode::Act,
-            person: None,
+            mode: OperatingMode::Act,
+            operator: None,
             pauses: &[],
-            store_answers: true,
+            journal_available: true,
             harm: None,
             other_run: None,
             now: NOW,
             duration: Duration::ZERO,
-            needs: &[],
+            required_probes: &[],
         };
         (
-            left.is_some_and(|(undone, _)| undone.run == "R-7"),
-            (CHECK.judge)(&case).map(|_| ()).map_err(|hold| hold.reason.to_string()),
+            stopped.is_some_and(|(restart, _)| restart.run == "R-7"),
+            (OWN_RESTART_CHECK.evaluate)(&context).map(|_| ()).map_err(|blocker| blocker.reason.to_string()),
         )
     }
 
     #[test]
-    fn only_our_own_restart_is_ended() {
+    fn completes_only_own_interrupted_restart() {
         const DAY: u64 = 86_400;
-        let unheard = Unheard { service: RestartableService::Kubelet, awaited: false, paused: false };
-        let seven = |age_s| row("R-7", "restart-kubelet", age_s, Some(unheard));
-        let ours = |rows, state, ran_ago_s, up_s| {
-            let (left, judged) = judged(rows, state, ran_ago_s, up_s);
-            left && judged.is_ok()
+        let unconfirmed = UnconfirmedRestart { service: RestartableService::Kubelet, awaited: false, paused: false };
+        let restart_aged = |age_s| reservation("R-7", "restart-kubelet", age_s, Some(unconfirmed));
+        let is_repairable = |reservations, state, ran_ago_s, uptime_s| {
+            let (left_stopped, result) = evaluate_repair(reservations, state, ran_ago_s, uptime_s);
+            left_stopped && result.is_ok()
         };
-        assert!(ours(vec![seven(60)], "Finished", 59, DAY) && ours(vec![seven(60)], "Failed", 58, DAY));
-        // The kubelet runs or is stopping. Or it ended before the restart, or ran on after it.
-        assert!(!ours(vec![seven(60)], "Running", 59, DAY) && !ours(vec![seven(60)], "Stopping", 59, DAY));
-        assert!(!ours(vec![seven(60)], "Finished", DAY, DAY), "it was stopped already");
-        assert!(!ours(vec![seven(60)], "Finished", 50, DAY), "somebody else stopped it");
-        // The end of the restart is known, or defib still waits for it. Or something else was done there since. A
-        // repair of it does not count as something else.
-        assert!(!ours(vec![row("R-7", "restart-kubelet", 60, None)], "Finished", 59, DAY));
-        let awaited = row("R-7", "restart-kubelet", 60, Some(Unheard { awaited: true, ..unheard }));
-        assert!(!ours(vec![awaited], "Finished", 59, DAY));
-        assert!(!ours(vec![seven(60), row("R-8", "restart-apiserver", 30, None)], "Finished", 59, DAY));
-        assert!(ours(vec![seven(60), row("R-8", "repair of R-7", 30, None)], "Finished", 59, DAY));
+        assert!(
+            is_repairable(vec![restart_aged(60)], "Finished", 59, DAY)
+                && is_repairable(vec![restart_aged(60)], "Failed", 58, DAY)
+        );
+        // The kubelet is running or stopping, exited before the restart, or kept running after it.
+        assert!(
+            !is_repairable(vec![restart_aged(60)], "Running", 59, DAY)
+                && !is_repairable(vec![restart_aged(60)], "Stopping", 59, DAY)
+        );
+        assert!(!is_repairable(vec![restart_aged(60)], "Finished", DAY, DAY), "it was stopped already");
+        assert!(!is_repairable(vec![restart_aged(60)], "Finished", 50, DAY), "somebody else stopped it");
+        // The restart's outcome is known or still awaited, or another action ran on the node since. A repair of the
+        // restart does not count as another action.
+        assert!(!is_repairable(vec![reservation("R-7", "restart-kubelet", 60, None)], "Finished", 59, DAY));
+        let awaited =
+            reservation("R-7", "restart-kubelet", 60, Some(UnconfirmedRestart { awaited: true, ..unconfirmed }));
+        assert!(!is_repairable(vec![awaited], "Finished", 59, DAY));
+        assert!(!is_repairable(
+            vec![restart_aged(60), reservation("R-8", "restart-apiserver", 30, None)],
+            "Finished",
+            59,
+            DAY
+        ));
+        assert!(is_repairable(
+            vec![restart_aged(60), reservation("R-8", "repair of R-7", 30, None)],
+            "Finished",
+            59,
+            DAY
+        ));
         // The restart is old, somebody paused the cluster, or the machine rebooted. Then the finding is open, and defib
         // leaves the repair to an operator.
-        let told = |rows: Vec<Reservation>, up_s| {
-            let ended_s = rows[0].age.unwrap().as_secs() - 1;
-            let (left, judged) = judged(rows, "Finished", ended_s, up_s);
-            (left, judged.unwrap_err())
+        let blocked_reason = |reservations: Vec<Reservation>, uptime_s| {
+            let exited_s = reservations[0].age.unwrap().as_secs() - 1;
+            let (left_stopped, result) = evaluate_repair(reservations, "Finished", exited_s, uptime_s);
+            (left_stopped, result.unwrap_err())
         };
-        assert!(matches!(told(vec![seven(901)], DAY), (true, why) if why.contains("only within 15m")));
-        let paused = row("R-7", "restart-kubelet", 60, Some(Unheard { paused: true, ..unheard }));
-        assert!(matches!(told(vec![paused], DAY), (true, why) if why.contains("prod was paused after R-7")));
-        assert!(matches!(told(vec![seven(60)], 30), (true, why) if why.contains("cp1 booted 30s ago, after R-7")));
+        assert!(
+            matches!(blocked_reason(vec![restart_aged(901)], DAY), (true, reason) if reason.contains("only within 15m"))
+        );
+        let paused =
+            reservation("R-7", "restart-kubelet", 60, Some(UnconfirmedRestart { paused: true, ..unconfirmed }));
+        assert!(
+            matches!(blocked_reason(vec![paused], DAY), (true, reason) if reason.contains("prod was paused after R-7"))
+        );
+        assert!(
+            matches!(blocked_reason(vec![restart_aged(60)], 30), (true, reason) if reason.contains("cp1 booted 30s ago, after R-7"))
+        );
     }
 }

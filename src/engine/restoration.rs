@@ -1,162 +1,166 @@
-//! Which node's copy of etcd's data an operator should restore while quorum is lost. defib only works this out and
-//! restores nothing.
+//! Recommends which node's copy of the etcd data an operator should restore while quorum is lost. defib never restores
+//! it.
 //!
-//! If quorum returns by itself, no data is lost. With a restored copy, data may be lost. Only copies that can be
-//! compared can be ranked by age. So the plan first says what would bring quorum back. It names no copy if another copy
-//! that cannot be compared or read may be newer, or if a member answered and defib could not use the answer, because
-//! that member may have accepted more writes. Copies are ranked by raft index, as in etcd's own recovery. This module
-//! asks nothing and changes nothing. Left out: the commands, which need addresses (`api`).
+//! If quorum returns by itself, no data is lost, whereas a restore may lose data. The plan therefore first states what
+//! would bring quorum back. Copies are ranked by raft index, as in etcd's own recovery. The plan recommends no copy if
+//! one that cannot be compared or read may be newer, or if a member sent an unusable response, because that member may
+//! have accepted more writes.
+//!
+//! This module sends no probes and changes nothing. The commands need addresses and are built in `api`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::diagnosis::etcd::word;
-use crate::membership::Word;
+use crate::diagnosis::etcd::voter_state;
+use crate::membership::MemberReport;
 use crate::observation::{EtcdStatus, NodeName, ProbeKind};
-use crate::time::{Human, UnixMs};
-use crate::view::View;
+use crate::time::{HumanDuration, UnixMs};
+use crate::view::ClusterView;
 
 /// Which copy of etcd's data an operator should restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restoration {
-    /// How many more voters must answer for quorum to return.
-    pub missing: usize,
-    /// The nodes whose voters do not answer.
-    pub mute: Vec<NodeName>,
-    /// Every node's copy, the one with the highest index first.
-    pub copies: Vec<Copy>,
+pub struct EtcdRestorePlan {
+    /// How many more voters must respond for quorum to return.
+    pub missing_voters: usize,
+    /// The nodes whose voters do not respond.
+    pub unresponsive: Vec<NodeName>,
+    /// Every node's copy, highest raft index first.
+    pub copies: Vec<EtcdDataCopy>,
     /// The node with the copy to restore, or why there is none.
-    pub from: Result<NodeName, String>,
+    pub restore_from: Result<NodeName, String>,
 }
 
 /// A node's copy of etcd's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Copy {
-    /// The node.
+pub struct EtcdDataCopy {
     pub node: NodeName,
-    /// The raft index that its member last reported, and when; `None`: it never reported one.
-    pub told: Option<(u64, UnixMs)>,
-    /// From where the copy can be read now.
-    pub source: Source,
+    /// The raft index that the member last reported, and when; `None` if it never reported one.
+    pub last_index: Option<(u64, UnixMs)>,
+    pub source: EtcdCopySource,
 }
 
-/// From where a copy can be read.
+/// Where a copy of the etcd data can currently be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
-    /// From the member, which answers. It gives a snapshot with a hash.
+pub enum EtcdCopySource {
+    /// The member responds and can provide a snapshot with a hash.
     Member,
-    /// From the machine, which answers. The file can be copied, without a hash.
+    /// The machine responds. The file can be copied, without a hash.
     Machine,
-    /// From nowhere: neither answers.
-    Nowhere,
+    /// Neither the member nor the machine responds.
+    Unavailable,
 }
 
-impl Source {
+impl EtcdCopySource {
     /// The public name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Source::Member => "member",
-            Source::Machine => "machine",
-            Source::Nowhere => "nowhere",
+            EtcdCopySource::Member => "member",
+            EtcdCopySource::Machine => "machine",
+            EtcdCopySource::Unavailable => "nowhere",
         }
     }
 }
 
-/// The plan from what is known; `None`: enough voters answer for a quorum. Then they only have to elect a leader, and
-/// nothing is lost.
-pub(crate) fn plan(view: &View<'_>) -> Option<Restoration> {
-    let word = |node: &NodeName| view.world.membership.word_of(node);
-    let votes = |node: &&NodeName| !word(node).is_some_and(|word| word.learner);
-    let voters: Vec<&NodeName> = view.nodes().iter().filter(votes).collect();
-    let mute: Vec<NodeName> = voters
+/// Builds the restore plan. Returns `None` if enough voters respond for a quorum: they only have to elect a leader, and
+/// no data is lost.
+pub(crate) fn build_plan(view: &ClusterView<'_>) -> Option<EtcdRestorePlan> {
+    let last_report = |node: &NodeName| view.store.membership.last_report(node);
+    let is_voter = |node: &&NodeName| !last_report(node).is_some_and(|report| report.learner);
+    let voters: Vec<&NodeName> = view.nodes().iter().filter(is_voter).collect();
+    let unresponsive: Vec<NodeName> = voters
         .iter()
-        .filter(|node| view.get::<EtcdStatus>(node).is_err() && !word::starts(view, node))
+        .filter(|node| view.get::<EtcdStatus>(node).is_err() && !voter_state::is_starting(view, node))
         .map(|&node| node.clone())
         .collect();
-    let missing = view.quorum().saturating_sub(voters.len() - mute.len());
-    if missing == 0 {
+    let missing_voters = view.quorum().saturating_sub(voters.len() - unresponsive.len());
+    if missing_voters == 0 {
         return None;
     }
-    let copy = |&node: &&NodeName| Copy {
+    let copy_on = |&node: &&NodeName| EtcdDataCopy {
         node: node.clone(),
-        told: word(node).map(|word| (word.index, view.wall.before(view.now.since(word.at)))),
-        source: source(view, node),
+        last_index: last_report(node).map(|report| (report.index, view.wall.before(view.now.since(report.at)))),
+        source: copy_source(view, node),
     };
-    let mut copies: Vec<Copy> = voters.iter().map(copy).collect();
-    copies.sort_by_key(|copy| (Reverse(copy.told.map(|(index, _)| index)), copy.source));
-    let from = match refusal(view, &voters, word) {
-        Some(why) => Err(why),
-        None => best(view, &copies).and_then(|best| unless_others_serve(view, &voters, best)),
+    let mut copies: Vec<EtcdDataCopy> = voters.iter().map(copy_on).collect();
+    copies.sort_by_key(|copy| (Reverse(copy.last_index.map(|(index, _)| index)), copy.source));
+    let restore_from = match incomparable_reason(view, &voters, last_report) {
+        Some(reason) => Err(reason),
+        None => newest_readable_copy(view, &copies).and_then(|best| check_partitioned_members(view, &voters, best)),
     };
-    Some(Restoration { missing, mute, copies, from })
+    Some(EtcdRestorePlan { missing_voters, unresponsive, copies, restore_from })
 }
 
-fn source(view: &View<'_>, node: &NodeName) -> Source {
+fn copy_source(view: &ClusterView<'_>, node: &NodeName) -> EtcdCopySource {
     if view.get::<EtcdStatus>(node).is_ok() {
-        return Source::Member;
+        return EtcdCopySource::Member;
     }
     let kinds = [ProbeKind::TalosMachine, ProbeKind::TalosServices];
-    if word::starts(view, node) || kinds.iter().any(|&kind| view.look_node(node, kind).lives()) {
-        Source::Machine
+    if voter_state::is_starting(view, node) || kinds.iter().any(|&kind| view.lookup_node(node, kind).is_alive()) {
+        EtcdCopySource::Machine
     } else {
-        Source::Nowhere
+        EtcdCopySource::Unavailable
     }
 }
 
-/// Why the copies cannot be compared.
-fn refusal(view: &View<'_>, voters: &[&NodeName], word: impl Fn(&NodeName) -> Option<Word>) -> Option<String> {
-    if let Some(corrupt) = voters.iter().find(|node| word(node).is_some_and(|word| word.corrupt)) {
+/// Returns the reason why the copies cannot be compared, if there is one.
+fn incomparable_reason(
+    view: &ClusterView<'_>,
+    voters: &[&NodeName],
+    last_report: impl Fn(&NodeName) -> Option<MemberReport>,
+) -> Option<String> {
+    if let Some(corrupt) = voters.iter().find(|node| last_report(node).is_some_and(|report| report.corrupt)) {
         return Some(format!("the member on {corrupt} reported corrupt data. Compare the data of all members by hand"));
     }
     // A voter that never started has no data.
-    if let Some(stranger) = view.strange_voters().iter().find(|member| !member.name.is_empty()) {
-        let stranger = &stranger.name;
+    if let Some(unconfigured) = view.unconfigured_voters().iter().find(|member| !member.name.is_empty()) {
+        let unconfigured = &unconfigured.name;
         return Some(format!(
-            "one voter runs on no configured node ({stranger}, not configured), and its data may be newer"
+            "one voter runs on no configured node ({unconfigured}, not configured), and its data may be newer"
         ));
     }
     for node in voters {
-        if let word::Word::Unheard(why) = word::word(view, node) {
+        if let voter_state::EtcdVoterState::Unknown(cause) = voter_state::voter_state(view, node) {
             return Some(format!(
-                "defib cannot use the answer of the member on {node} ({why}), and its data may be newer"
+                "defib cannot use the answer of the member on {node} ({cause}), and its data may be newer"
             ));
         }
     }
-    if let Some(mute) = voters.iter().find(|node| word(node).is_none()) {
-        return Some(format!("the member on {mute} has never answered defib, and its data may be newer"));
+    if let Some(unresponsive) = voters.iter().find(|node| last_report(node).is_none()) {
+        return Some(format!("the member on {unresponsive} has never answered defib, and its data may be newer"));
     }
-    let clusters: BTreeSet<u64> = voters.iter().filter_map(|node| word(node)).map(|word| word.cluster_id).collect();
-    let clusters: Vec<String> = clusters.iter().filter(|id| **id != 0).map(|id| format!("{id:x}")).collect();
-    (clusters.len() > 1).then(|| format!("the members belong to different clusters: {}", clusters.join(", ")))
+    let cluster_ids: BTreeSet<u64> =
+        voters.iter().filter_map(|node| last_report(node)).map(|report| report.cluster_id).collect();
+    let cluster_ids: Vec<String> = cluster_ids.iter().filter(|id| **id != 0).map(|id| format!("{id:x}")).collect();
+    (cluster_ids.len() > 1).then(|| format!("the members belong to different clusters: {}", cluster_ids.join(", ")))
 }
 
-/// A member that does not answer defib, nor the member with the best copy, may still serve all others behind a broken
-/// network. Then the plan names no copy without a condition.
-fn unless_others_serve(view: &View<'_>, voters: &[&NodeName], best: NodeName) -> Result<NodeName, String> {
-    let silent = voters.iter().filter(|node| word::may_serve_others(view, node));
-    let silent: Vec<&str> = silent.map(|node| node.as_str()).collect();
-    if silent.is_empty() {
+/// Returns `best` unless a member that responds neither to defib nor to the member with the best copy may still be
+/// serving clients behind a network partition. In that case the recommendation is conditional.
+fn check_partitioned_members(view: &ClusterView<'_>, voters: &[&NodeName], best: NodeName) -> Result<NodeName, String> {
+    let unresponsive = voters.iter().filter(|node| voter_state::may_serve_others(view, node));
+    let unresponsive: Vec<&str> = unresponsive.map(|node| node.as_str()).collect();
+    if unresponsive.is_empty() {
         return Ok(best);
     }
-    let silent = silent.join(" and ");
+    let unresponsive = unresponsive.join(" and ");
     Err(format!(
-        "etcd on {silent} may still work, and may have newer data. If no machine can be repaired, switch off {silent} and restore from {best}"
+        "etcd on {unresponsive} may still work, and may have newer data. If no machine can be repaired, switch off {unresponsive} and restore from {best}"
     ))
 }
 
-/// The node with the newest readable copy, or why a copy that cannot be read is newer.
-fn best(view: &View<'_>, copies: &[Copy]) -> Result<NodeName, String> {
-    let index = |copy: &Copy| copy.told.map(|(index, _)| index);
-    let readable = copies.iter().find(|copy| copy.source != Source::Nowhere);
+/// Returns the node with the newest readable copy, or an error if an unreadable copy is newer.
+fn newest_readable_copy(view: &ClusterView<'_>, copies: &[EtcdDataCopy]) -> Result<NodeName, String> {
+    let index = |copy: &EtcdDataCopy| copy.last_index.map(|(index, _)| index);
+    let readable = copies.iter().find(|copy| copy.source != EtcdCopySource::Unavailable);
     let Some(best) = readable else {
         return Err("no copy can be read, because no member and no machine answers".to_owned());
     };
-    let newer = copies.iter().find(|copy| copy.source == Source::Nowhere && index(copy) > index(best));
-    let Some((newer, (at, heard))) = newer.and_then(|copy| Some((copy, copy.told?))) else {
+    let newer = copies.iter().find(|copy| copy.source == EtcdCopySource::Unavailable && index(copy) > index(best));
+    let Some((newer, (newer_index, reported_at))) = newer.and_then(|copy| Some((copy, copy.last_index?))) else {
         return Ok(best.node.clone());
     };
-    let (node, ago) = (&newer.node, Human(view.wall.since(heard)));
-    let than = index(best).map_or_else(String::new, |index| format!(" against {index} of {}", best.node));
-    Err(format!("the data of {node} cannot be read, and was newer {ago} ago: index {at}{than}"))
+    let (node, ago) = (&newer.node, HumanDuration(view.wall.since(reported_at)));
+    let comparison = index(best).map_or_else(String::new, |index| format!(" against {index} of {}", best.node));
+    Err(format!("the data of {node} cannot be read, and was newer {ago} ago: index {newer_index}{comparison}"))
 }

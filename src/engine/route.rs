@@ -1,37 +1,37 @@
-//! How to reach the API servers: at the VIP, or directly while the VIP is dead.
+//! The route to the API servers: through the VIP, or direct while the VIP is down.
 //!
-//! Left out: how it is judged (`cluster`), and who uses it (the program's `lifeline`).
+//! The route is chosen in `cluster` and used by the binary's `lifeline` module.
 
 use std::time::Duration;
 
 use crate::observation::NodeName;
-use crate::time::{Human, UnixMs};
+use crate::time::{HumanDuration, UnixMs};
 
 /// The VIP must have worked for this long before the route returns to it. kube-vip's lease may move the VIP once more
 /// within 17 s.
-pub const WELL_FOR: Duration = Duration::from_secs(30);
+pub const VIP_HEALTHY_FOR: Duration = Duration::from_secs(30);
 
 /// How to reach the API servers at one time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Route {
-    /// The VIP is dead, so clients connect directly to the first of `ready`. This stays so while no API server is
-    /// ready, because then there is no better route either.
+pub struct ApiRoute {
+    /// The VIP is down, so clients connect directly to the first of `ready`. Stays set while no API server is ready,
+    /// because there is no better route then.
     pub direct: bool,
-    /// Since when it is `direct`; `None`: it is not, or an earlier process did not write the time.
+    /// When the route became `direct`; `None` if it is not direct, or an earlier process did not record the time.
     pub direct_since: Option<UnixMs>,
     /// The API servers that are ready, the best first.
     pub ready: Vec<NodeName>,
-    /// API servers that were ready and failed at the last look, without a finding so far. Not written to the journal.
+    /// API servers that were ready but failed the last probe and have no finding yet. Not written to the journal.
     pub suspect: Vec<NodeName>,
 }
 
-impl Route {
-    /// The route in words, for `status`.
+impl ApiRoute {
+    /// Describes the route for `status`.
     #[must_use]
-    pub fn words(&self) -> String {
+    pub fn describe(&self) -> String {
         match (self.direct, self.ready.split_first()) {
             (true, Some((first, _))) => {
-                format!("direct to {first} until the VIP has been well for {}", Human(WELL_FOR))
+                format!("direct to {first} until the VIP has been well for {}", HumanDuration(VIP_HEALTHY_FOR))
             }
             (true, None) => "direct, but no API server is ready".to_owned(),
             (false, Some((first, []))) => format!("as configured; ready: {first}"),

@@ -1,33 +1,33 @@
-//! What the operator allows in a cluster, and which probes the configuration makes possible. Addresses and files are
-//! not here.
+//! Per-cluster settings: what the operator allows, and which probes the configuration enables. Contains no addresses or
+//! files.
 //!
-//! Left out: the settings for all clusters (`fleet`).
+//! The settings for all clusters are in `fleet`.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::maintenance::Maintenance;
+use crate::maintenance::MaintenanceWindow;
 use crate::observation::{NodeName, ProbeKind};
-use crate::threshold::Thresholds;
+use crate::threshold::ThresholdOverrides;
 
 /// Whether defib may act.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mode {
-    /// It shows what it would do, and changes nothing.
+pub enum OperatingMode {
+    /// Shows what defib would do and changes nothing.
     #[default]
     Observe,
-    /// It proposes the allowed playbooks, and runs one after an operator's approval, within every guard and limit.
+    /// Proposes the allowed playbooks and runs one after an operator's approval, subject to all guards and limits.
     Ask,
-    /// It runs the allowed playbooks, within every guard and limit.
+    /// Runs the allowed playbooks, subject to all guards and limits.
     Act,
 }
 
-impl fmt::Display for Mode {
+impl fmt::Display for OperatingMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Mode::Observe => "observe",
-            Mode::Ask => "ask",
-            Mode::Act => "act",
+            OperatingMode::Observe => "observe",
+            OperatingMode::Ask => "ask",
+            OperatingMode::Act => "act",
         })
     }
 }
@@ -45,22 +45,20 @@ pub enum VipProvider {
     LoadBalancer,
 }
 
-/// The settings of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSettings {
-    /// Its control-plane nodes.
+    /// The control plane nodes.
     pub nodes: Vec<NodeName>,
-    /// The kinds of probe for which the configuration has a credential and an address. Everything that needs another
-    /// kind is shown as missing.
-    pub sources: BTreeSet<ProbeKind>,
+    /// The probe kinds for which the configuration has a credential and an address. Everything that needs another kind
+    /// is shown as missing.
+    pub enabled_probes: BTreeSet<ProbeKind>,
     /// The playbooks that may run here in modes `ask` and `act`.
-    pub armed: BTreeSet<String>,
+    pub allowed_playbooks: BTreeSet<String>,
     /// For each playbook that the configuration lists and that may not run here: a sentence with the reason.
-    pub not_armed: Vec<String>,
-    /// The maintenance windows.
-    pub maintenance: Vec<Maintenance>,
-    /// Changed thresholds and waiting times of findings.
-    pub thresholds: Thresholds,
-    /// What provides the control plane endpoint; `None`: the configuration does not say.
+    pub disallowed_reasons: Vec<String>,
+    pub maintenance_windows: Vec<MaintenanceWindow>,
+    /// Overrides of finding thresholds and debounce times.
+    pub thresholds: ThresholdOverrides,
+    /// `None` if the configuration does not specify it.
     pub vip_provider: Option<VipProvider>,
 }

@@ -1,333 +1,329 @@
-//! The state of one cluster, for people and programs to read: findings, incidents, decisions.
+//! The published status of one cluster: findings, incidents and decisions.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::finding::{Class, FindingKey, Layer, Loss, Subject};
-use crate::harm::Harm;
-use crate::hold::{AUTHORITY, Hold, Judgement};
+use crate::blocker::{AUTHORITY_GUARD, Blocker, CheckResults};
+use crate::finding::{FindingKey, FindingSubject, NodeLoss, Severity, StackLayer};
 use crate::incident::Incident;
-use crate::ledger::LimitUse;
-use crate::observation::{Changed, DefibPlace, NodeName, Workers};
-use crate::pause::Pause;
-use crate::proof::Proof;
+use crate::ledger::LimitUsage;
+use crate::observation::{ClusterChange, DefibLocation, NodeName, WorkerPool};
+use crate::pause::ClusterPause;
+use crate::proof::PlaybookProof;
 use crate::reason::UnknownReason;
-use crate::restoration::Restoration;
-use crate::route::Route;
-use crate::settings::Mode;
-use crate::time::{Human, Now, UnixMs};
-use crate::view::Unread;
+use crate::regression::Regression;
+use crate::restoration::EtcdRestorePlan;
+use crate::route::ApiRoute;
+use crate::settings::OperatingMode;
+use crate::time::{ClockReading, HumanDuration, UnixMs};
+use crate::view::UnreadableCredential;
 
-/// The state of one cluster at one time.
+/// A snapshot of one cluster's state.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Status {
-    /// When it was judged.
-    pub now: Now,
+pub struct ClusterStatus {
+    /// When the cluster was evaluated.
+    pub now: ClockReading,
     /// The open findings.
     pub findings: Vec<Finding>,
-    /// Those of them that come and go, and are absent at the moment. One that has opened again and again is a risk
-    /// then.
-    pub passing: BTreeSet<FindingKey>,
-    /// The root is one fault of most nodes; `None`: it is not.
-    pub shared: Option<Shared>,
-    /// Neither a target nor a network check address answers. Then defib's own network is down, not the clusters.
-    pub cut_off: bool,
+    /// The open findings that are flapping and currently absent. One that has reopened repeatedly counts as a risk
+    /// while absent.
+    pub flapping_absent: BTreeSet<FindingKey>,
+    /// Set if the root cause is a fault that most nodes share.
+    pub shared_fault: Option<SharedFault>,
+    /// Neither a target nor a network check address responds, so defib's own network is down, not the clusters.
+    pub self_isolated: bool,
     /// The conditions that are unknown.
-    pub unknown: Vec<Unknown>,
+    pub unknown: Vec<UnknownCondition>,
     /// The open incidents, the oldest first.
     pub incidents: Vec<Incident>,
     /// How many outages ended in the last ten minutes.
-    pub outages_over: u32,
+    pub recent_outages: u32,
     /// The current outage, or one that ended within the last hour.
     pub outage: Option<OutagePeriod>,
-    /// The faults that are seen, but have not lasted long enough for their findings to open.
+    /// Faults that are observed but have not lasted long enough for their findings to open.
     pub pending: Vec<FindingKey>,
-    /// The open findings that rest only on received log lines, which anybody could have sent.
+    /// The open findings based only on received log lines, which anybody could have sent.
     pub unverified: BTreeSet<FindingKey>,
     /// What defib would do about the open findings, or why it is blocked.
-    pub decisions: Vec<Decision>,
+    pub decisions: Vec<PlaybookDecision>,
     /// Every window of every playbook's limits, from the ledger.
-    pub limits: Arc<[LimitUse]>,
+    pub limits: Arc<[LimitUsage]>,
     /// The current run.
     pub run: Option<RunStatus>,
     /// The run that waits for an operator's approval.
-    pub proposal: Option<Proposed>,
-    /// Which copy of etcd's data an operator should restore; `None`: quorum is not lost, or enough voters answer.
-    pub restoration: Option<Restoration>,
-    /// What got worse after a step. defib does nothing more until an operator acknowledges it.
-    pub harm: Option<Harm>,
+    pub proposal: Option<ProposedRun>,
+    /// Which copy of the etcd data an operator should restore; `None` if quorum is not lost or enough voters respond.
+    pub restore_plan: Option<EtcdRestorePlan>,
+    /// A regression after a step. defib takes no further action until an operator acknowledges it.
+    pub harm: Option<Regression>,
     /// The active pauses: by command, by file, by a maintenance window.
-    pub pauses: Vec<Pause>,
-    /// The node that holds the VIP, by its certificate; `None`: no node answers there, or it is unknown.
+    pub pauses: Vec<ClusterPause>,
+    /// The node that holds the VIP, identified by its certificate; `None` if no node responds there or the holder is
+    /// unknown.
     pub vip_holder: Option<NodeName>,
     /// The port of the control plane endpoint, if the endpoint is a load balancer.
     pub load_balancer_port: Option<u16>,
-    /// How to reach the API servers.
-    pub route: Route,
-    /// The figures of every node. They are all `None` for a node that was never asked.
-    pub figures: BTreeMap<NodeName, Figures>,
-    /// The nodes that are no control planes; `None`: unknown.
-    pub workers: Option<Workers>,
-    /// Why defib only observes this cluster, whatever the mode; `None`: every configured credential can be read.
-    pub unread: Option<Unread>,
-    /// Whether the journal answers.
-    pub store_answers: bool,
-    /// The newest changes in the cluster, and those before the open findings.
-    pub changes: Arc<[Changed]>,
+    pub route: ApiRoute,
+    /// Each node's metrics. All are `None` for a node that was never probed.
+    pub node_metrics: BTreeMap<NodeName, NodeMetrics>,
+    /// The worker nodes; `None` if unknown.
+    pub workers: Option<WorkerPool>,
+    /// Forces observe mode for this cluster; `None` if every configured credential is readable.
+    pub unreadable_credentials: Option<UnreadableCredential>,
+    pub journal_available: bool,
+    /// The latest changes in the cluster, and those that preceded the open findings.
+    pub changes: Arc<[ClusterChange]>,
 }
 
 /// The start and the end of an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutagePeriod {
-    /// When its first evidence was seen.
-    pub began: UnixMs,
-    /// When defib confirmed its end; `None`: it lasts.
-    pub ended: Option<UnixMs>,
+    /// When the first evidence was observed.
+    pub started_at: UnixMs,
+    /// When defib confirmed the end; `None` while the outage lasts.
+    pub ended_at: Option<UnixMs>,
 }
 
-/// A fault that began on most nodes together, and that nothing beneath explains. Its cause is something that they
-/// share.
+/// A fault that began on most nodes at the same time and that no lower layer explains, so the nodes share its cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shared {
-    /// These nodes.
+pub struct SharedFault {
+    /// The affected nodes.
     pub nodes: Vec<NodeName>,
-    /// It began on all of them within this time.
-    pub within: Duration,
+    /// The fault began on all affected nodes within this time.
+    pub onset_window: Duration,
 }
 
-/// The figures of one node. Figures that need two samples cover the window. `None` means unknown, never zero.
+/// The metrics of one node. Metrics that need two samples cover the window. `None` means unknown, never zero.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Figures {
-    /// 99 % of the syncs of etcd's log to the disk took at most this long.
+pub struct NodeMetrics {
+    /// etcd's WAL fsync latency, 99th percentile.
     pub fsync_p99: Option<Duration>,
-    /// 50 % of them took at most this long.
+    /// etcd's WAL fsync latency, median.
     pub fsync_p50: Option<Duration>,
-    /// 99 % of the commits of etcd's database took at most this long.
+    /// etcd's backend commit latency, 99th percentile.
     pub commit_p99: Option<Duration>,
-    /// 50 % of them took at most this long.
+    /// etcd's backend commit latency, median.
     pub commit_p50: Option<Duration>,
-    /// 99 % of the round trips between etcd's members took at most this long.
+    /// The round-trip time between etcd members, 99th percentile.
     pub peer_round_trip_p99: Option<Duration>,
-    /// Elections in the last 15 minutes, by the rise of the raft term. Elections before defib started do not count.
+    /// Elections in the last 15 minutes, measured by the increase of the raft term. Elections before defib started do
+    /// not count.
     pub elections: Option<u64>,
-    /// Bytes of etcd's database file.
+    /// The size of etcd's database file.
     pub db_size_bytes: Option<f64>,
     /// The largest size that etcd allows for that file.
     pub db_quota_bytes: Option<f64>,
-    /// The share of the machine's processor time that its hypervisor gave to others.
+    /// CPU steal time: the share that the hypervisor gave to other guests.
     pub steal_percent: Option<f64>,
-    /// The share of its memory that is available.
     pub memory_available_percent: Option<f64>,
-    /// Its load over one minute.
+    /// The one-minute load average.
     pub load1: Option<f64>,
-    /// Its clock minus defib's clock.
+    /// The node's clock minus defib's clock.
     pub clock_offset_ms: Option<i64>,
-    /// How long `/readyz` took the last time.
-    pub apiserver_took: Option<Duration>,
-    /// Until when its API server's certificate is valid.
+    /// The duration of the last `/readyz` request.
+    pub apiserver_latency: Option<Duration>,
+    /// When the API server's certificate expires.
     pub certificate_not_after: Option<UnixMs>,
-    /// The number of its virtual machine, for the commands that a person types.
-    pub vm: Option<u64>,
-    /// Its virtual machine has priority on its host.
+    /// The node's VM ID, for the commands suggested to the operator.
+    pub vm_id: Option<u64>,
+    /// The node's VM has priority on its hypervisor host.
     pub has_priority: bool,
-    /// The number of the guest that uses most of its host's processors and is not a node, for the same purpose.
-    pub neighbour: Option<u64>,
-    /// Where defib itself runs on that host, for the same purpose.
-    pub defib: Option<DefibPlace>,
-    /// The other known placeholders of the steps for people, by name: see [`crate::diagnosis::Place::values`].
-    pub values: BTreeMap<String, String>,
+    /// The ID of the non-node guest that uses the most CPU on that host, for the same commands.
+    pub busiest_guest_id: Option<u64>,
+    /// Where defib itself runs on that host, for the same commands.
+    pub defib_location: Option<DefibLocation>,
+    /// The other known placeholders of the operator's steps, by name: see [`crate::diagnosis::TemplateVars::values`].
+    pub template_vars: BTreeMap<String, String>,
 }
 
 /// An open finding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Its name and subject.
     pub key: FindingKey,
-    /// Its layer.
-    pub layer: Layer,
-    /// How serious it is.
-    pub class: Class,
-    /// When it began: by its evidence if that says so, else when defib first saw it.
+    pub layer: StackLayer,
+    pub class: Severity,
+    /// When the fault began according to the evidence, or else when defib first observed it.
     pub since: UnixMs,
-    /// When it was last seen, if it is open only because nothing newer is known; `None`: it is seen now.
+    /// When the fault was last observed, if the finding is open only for lack of newer data; `None` if it is observed
+    /// now.
     pub last_seen: Option<UnixMs>,
     /// The newest evidence: see [`Finding::evidence`].
     pub text: String,
-    /// The nearest of the open findings that explain it.
+    /// The nearest open findings that explain this one.
     pub explained_by: Vec<FindingKey>,
 }
 
 impl Finding {
-    /// The newest evidence for people; with `last seen 4m20s ago: …` if nothing newer is known.
+    /// Returns the latest evidence, prefixed with `last seen 4m20s ago: …` if nothing newer is known.
     #[must_use]
-    pub fn evidence(&self, now: Now) -> Cow<'_, str> {
+    pub fn evidence(&self, now: ClockReading) -> Cow<'_, str> {
         match self.last_seen {
-            Some(seen) => format!("last seen {} ago: {}", Human(now.wall.since(seen)), self.text).into(),
+            Some(last_seen) => {
+                format!("last seen {} ago: {}", HumanDuration(now.wall.since(last_seen)), self.text).into()
+            }
             None => self.text.as_str().into(),
         }
     }
 }
 
-/// A condition that is unknown.
+/// A condition that could not be evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unknown {
-    /// Its name and subject.
+pub struct UnknownCondition {
     pub key: FindingKey,
-    /// Its layer.
-    pub layer: Layer,
-    /// How serious it would be.
-    pub class: Class,
-    /// Why it is unknown.
-    pub why: UnknownReason,
+    pub layer: StackLayer,
+    pub class: Severity,
+    pub reason: UnknownReason,
 }
 
-impl Unknown {
-    /// Whether its layer cannot be called healthy because of it: something may be lost there. A condition that needs
-    /// another probe than the layer's own, which is not configured, does not count.
+impl UnknownCondition {
+    /// Whether this condition may hide a failure, so that its layer cannot be reported as healthy. Does not count a
+    /// condition that needs an unconfigured probe other than the layer's own.
     #[must_use]
-    pub fn doubts_layer(&self) -> bool {
-        self.class.hurts() && self.why.not_asked().is_none_or(|probe| probe == self.layer.probe())
+    pub fn makes_layer_unknown(&self) -> bool {
+        self.class.is_failure()
+            && self.reason.unconfigured_probe().is_none_or(|probe| probe == self.layer.primary_probe())
     }
 
-    /// Whether it is unknown only because the configuration has no source for it.
+    /// Whether the condition is unknown only because the configuration has no source for it.
     #[must_use]
     pub fn is_not_configured(&self) -> bool {
-        self.why.not_asked().is_some()
+        self.reason.unconfigured_probe().is_some()
     }
 }
 
 /// One playbook on one node, with its checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decision {
-    /// The playbook.
+pub struct PlaybookDecision {
     pub playbook: String,
-    /// The node.
     pub node: NodeName,
-    /// The finding that calls for it.
+    /// The finding that triggers the playbook.
     pub finding: FindingKey,
     /// The checks that passed, and those that block.
-    pub judgement: Judgement,
+    pub check_results: CheckResults,
     /// The evidence that the playbook works.
-    pub proof: Proof,
+    pub proof: PlaybookProof,
 }
 
-impl Decision {
+impl PlaybookDecision {
     /// Whether only an operator's permission is missing.
     #[must_use]
-    pub fn would(&self) -> bool {
-        self.judgement.holds.iter().all(|hold: &Hold| hold.check == AUTHORITY)
+    pub fn would_run(&self) -> bool {
+        self.check_results.blockers.iter().all(|blocker: &Blocker| blocker.check == AUTHORITY_GUARD)
     }
 }
 
 /// The current run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunStatus {
-    /// Its ID.
     pub id: String,
-    /// The playbook.
     pub playbook: String,
-    /// The node.
     pub node: NodeName,
-    /// What it is doing, in words that follow its name.
+    /// What the run is doing, as a phrase that follows its name.
     pub phase: &'static str,
-    /// The effect of its action in a sentence; see [`Action::effect`](crate::action::Action::effect).
+    /// The effect of the action in one sentence; see
+    /// [`Action::effect_description`](crate::action::Action::effect_description).
     pub effect: Option<&'static str>,
-    /// When it begins; `None` unless it is announced and can still be stopped.
-    pub starts: Option<UnixMs>,
-    /// It changes something on the node itself, so nobody else should do so at the same time.
-    pub repairs: bool,
+    /// `None` unless the run is announced and can still be stopped.
+    pub starts_at: Option<UnixMs>,
+    /// The run changes the node itself, so nobody else should do so at the same time.
+    pub modifies_node: bool,
 }
 
 /// A run that begins when an operator approves it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proposed {
+pub struct ProposedRun {
     /// The run's ID.
     pub run: String,
-    /// The playbook.
     pub playbook: String,
-    /// The node.
     pub node: NodeName,
-    /// When the proposal ends.
-    pub until: UnixMs,
+    pub expires_at: UnixMs,
 }
 
-impl Status {
-    /// The mode of this cluster if the whole program is in `mode`.
+impl ClusterStatus {
+    /// Returns this cluster's mode when the process runs in `mode`.
     #[must_use]
-    pub fn mode(&self, mode: Mode) -> Mode {
-        if self.unread.is_some() { Mode::Observe } else { mode }
+    pub fn mode(&self, mode: OperatingMode) -> OperatingMode {
+        if self.unreadable_credentials.is_some() { OperatingMode::Observe } else { mode }
     }
 
-    /// Whether an outage or a lost part of a node is open.
+    /// Whether an outage or a component failure is open.
     #[must_use]
-    pub fn hurts(&self) -> bool {
-        self.findings.iter().any(|finding| finding.class.hurts())
+    pub fn has_failure(&self) -> bool {
+        self.findings.iter().any(|finding| finding.class.is_failure())
     }
 
-    /// The outages and lost parts that follow from no other one at the moment. Each must be repaired by itself.
-    pub fn causes(&self) -> impl Iterator<Item = &Finding> {
-        let hurts = |one: &&Finding| one.class.hurts() && !self.passing.contains(&one.key);
-        let lost: BTreeSet<&FindingKey> = self.findings.iter().filter(hurts).map(|one| &one.key).collect();
-        let follows = move |one: &&Finding| one.explained_by.iter().any(|cause| lost.contains(cause));
-        self.findings.iter().filter(hurts).filter(move |one| !follows(one))
+    /// Returns the outages and component failures that no other current failure explains. Each needs its own repair.
+    pub fn independent_failures(&self) -> impl Iterator<Item = &Finding> {
+        let is_failure =
+            |finding: &&Finding| finding.class.is_failure() && !self.flapping_absent.contains(&finding.key);
+        let failures: BTreeSet<&FindingKey> =
+            self.findings.iter().filter(is_failure).map(|finding| &finding.key).collect();
+        let is_explained = move |finding: &&Finding| finding.explained_by.iter().any(|cause| failures.contains(cause));
+        self.findings.iter().filter(is_failure).filter(move |finding| !is_explained(finding))
     }
 
-    /// The open findings, without those that come and go and are absent now.
-    pub fn present(&self) -> impl Iterator<Item = &Finding> {
-        self.findings.iter().filter(|finding| !self.passing.contains(&finding.key))
+    /// Returns the open findings, except flapping ones that are currently absent.
+    pub fn present_findings(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().filter(|finding| !self.flapping_absent.contains(&finding.key))
     }
 
-    /// Since when the present findings show an outage; `None`: they show none. It is also an outage if every node has
-    /// lost its API server. While defib is cut off, its failed probes show nothing about the cluster.
+    /// Returns since when the present findings show an outage, if they do. Losing the API server on every node also
+    /// counts as an outage. While defib's own network is down, its failed probes say nothing about the cluster.
     #[must_use]
     pub fn outage_evidence_since(&self) -> Option<UnixMs> {
-        let of_class = |class| self.present().filter(move |finding| finding.class == class);
+        let of_class = |class| self.present_findings().filter(move |finding| finding.class == class);
         let api_lost_since = |node: &NodeName| {
-            let own = of_class(Class::Degraded(Loss::Api)).filter(|finding| finding.key.subject.node() == Some(node));
-            own.map(|finding| finding.since).min()
+            let node_findings =
+                of_class(Severity::Degraded(NodeLoss::Api)).filter(|finding| finding.key.subject.node() == Some(node));
+            node_findings.map(|finding| finding.since).min()
         };
         let latest = |since: Option<UnixMs>, node| Some(since.max(Some(api_lost_since(node)?)));
-        let all_lost_since = self.figures.keys().try_fold(None, latest).flatten();
-        of_class(Class::Outage).map(|finding| finding.since).chain(all_lost_since).min().filter(|_| !self.cut_off)
+        let all_lost_since = self.node_metrics.keys().try_fold(None, latest).flatten();
+        of_class(Severity::Outage)
+            .map(|finding| finding.since)
+            .chain(all_lost_since)
+            .min()
+            .filter(|_| !self.self_isolated)
     }
 
-    /// Whether the configuration has a credential with which defib asks the servers of this layer.
+    /// Whether the configuration has a credential for probing this layer.
     #[must_use]
-    pub fn monitors(&self, layer: Layer) -> bool {
-        self.unknown.iter().all(|unknown| unknown.why.not_asked() != Some(layer.probe()))
+    pub fn monitors(&self, layer: StackLayer) -> bool {
+        self.unknown.iter().all(|unknown| unknown.reason.unconfigured_probe() != Some(layer.primary_probe()))
     }
 
     /// The open findings of one layer about one subject.
-    pub fn of(&self, layer: Layer, subject: &Subject) -> impl Iterator<Item = &Finding> {
+    pub fn findings_for(&self, layer: StackLayer, subject: &FindingSubject) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(move |finding| finding.layer == layer && finding.key.subject == *subject)
     }
 
-    /// The most important incident. First comes one with an outage, then one with a finding that is seen now, then the
-    /// one whose findings reach the highest layer, then the oldest.
+    /// Returns the most severe incident. Prefers one with an outage, then one with a currently observed finding, then
+    /// the one whose findings reach the highest layer, then the oldest.
     #[must_use]
-    pub fn worst(&self) -> Option<&Incident> {
-        let of = |incident: &Incident| {
-            let own = self.findings.iter().filter(|one| incident.findings.contains(&one.key));
-            let own = own.filter(|one| !self.passing.contains(&one.key));
-            own.fold((false, false), |(outage, seen), one| {
-                (outage || one.class == Class::Outage, seen || one.last_seen.is_none())
+    pub fn worst_incident(&self) -> Option<&Incident> {
+        let severity = |incident: &Incident| {
+            let findings = self.findings.iter().filter(|finding| incident.findings.contains(&finding.key));
+            let findings = findings.filter(|finding| !self.flapping_absent.contains(&finding.key));
+            findings.fold((false, false), |(outage, observed), finding| {
+                (outage || finding.class == Severity::Outage, observed || finding.last_seen.is_none())
             })
         };
-        let reach = |incident: &Incident| {
-            let layer = |key: &FindingKey| crate::diagnosis::rule(key.rule).map(|rule| rule.layer());
+        let highest_layer = |incident: &Incident| {
+            let layer = |key: &FindingKey| crate::diagnosis::find_rule(key.rule).map(|rule| rule.layer());
             incident.findings.iter().filter_map(layer).max()
         };
-        self.incidents.iter().rev().max_by_key(|incident| (of(incident), reach(incident)))
+        self.incidents.iter().rev().max_by_key(|incident| (severity(incident), highest_layer(incident)))
     }
 
-    /// The root of that incident. If the root has closed on its first node, the same finding on another node.
+    /// Returns the root cause of the worst incident. If it has closed on its first node, returns the same finding on
+    /// another node.
     #[must_use]
-    pub fn root(&self) -> Option<&FindingKey> {
-        let root = &self.worst()?.root;
-        let open = || self.findings.iter().map(|one| &one.key);
-        let other = || open().find(|key| key.rule == root.rule);
-        Some(open().find(|key| *key == root).or_else(other).unwrap_or(root))
+    pub fn root_cause(&self) -> Option<&FindingKey> {
+        let root = &self.worst_incident()?.root;
+        let open_keys = || self.findings.iter().map(|finding| &finding.key);
+        let same_rule = || open_keys().find(|key| key.rule == root.rule);
+        Some(open_keys().find(|key| *key == root).or_else(same_rule).unwrap_or(root))
     }
 }

@@ -1,51 +1,47 @@
 //! The thresholds of findings. Each has a default value, a unit and a source, and an operator may change it.
 //!
-//! A rule defines its own thresholds and reads them through the view, so a cluster's own value counts wherever the
-//! threshold is used. The waiting times of a finding (`latch`) are also set here. Left out: how they are written
-//! (`config`).
+//! A rule defines its own thresholds and reads them through the view, so a cluster's override applies wherever the
+//! threshold is used. A finding's debounce times (`latch`) are also set here. The configuration syntax is in `config`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::latch::Timing;
-use crate::time::Human;
+use crate::debounce::DebounceTiming;
+use crate::time::HumanDuration;
 
 /// One threshold of one finding.
 #[derive(Debug)]
 pub struct Threshold {
     /// The finding's public name.
     pub finding: &'static str,
-    /// Its own public name, unique within the finding. It ends with the unit, unless it is a time or a count.
+    /// The public name, unique within the finding. Ends with the unit, unless the threshold is a time or a count.
     pub name: &'static str,
     /// The default value, in [`Self::unit`].
-    pub usual: f64,
-    /// Its unit.
-    pub unit: Unit,
+    pub default_value: f64,
+    pub unit: ThresholdUnit,
     /// The smallest value that may be set.
-    pub least: f64,
+    pub min: f64,
     /// The largest value that may be set.
-    pub most: f64,
-    /// Its required order to another threshold of the same finding. For example, a finding that opens above one value
-    /// must close at that value or below it.
-    pub beside: Option<Side>,
+    pub max: f64,
+    /// The required order relative to another threshold of the same finding. For example, a finding that opens above
+    /// one value must close at or below that value.
+    pub constraint: Option<ThresholdConstraint>,
     /// The source of the default value.
     pub source: &'static str,
 }
 
 /// The required order of two thresholds of one finding.
 #[derive(Clone, Copy, Debug)]
-pub enum Side {
+pub enum ThresholdConstraint {
     /// At most as high as the other one.
     AtMost(&'static Threshold),
     /// At least as high as the other one.
     AtLeast(&'static Threshold),
 }
 
-/// The unit of a threshold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unit {
-    /// Percent.
+pub enum ThresholdUnit {
     Percent,
     /// Whole numbers.
     Count,
@@ -60,160 +56,164 @@ pub enum Unit {
 }
 
 impl Threshold {
-    /// A value of this threshold with its unit.
+    /// Formats `value` with this threshold's unit.
     #[must_use]
-    pub fn show(&self, value: f64) -> String {
+    pub fn format_value(&self, value: f64) -> String {
         match self.unit {
-            Unit::Percent => format!("{value} %"),
-            Unit::Count | Unit::Ratio => format!("{value}"),
-            Unit::Megabytes => format!("{value} MB"),
-            Unit::Mebibytes => format!("{value} MiB"),
-            Unit::Time => Human(time(value)).to_string(),
+            ThresholdUnit::Percent => format!("{value} %"),
+            ThresholdUnit::Count | ThresholdUnit::Ratio => format!("{value}"),
+            ThresholdUnit::Megabytes => format!("{value} MB"),
+            ThresholdUnit::Mebibytes => format!("{value} MiB"),
+            ThresholdUnit::Time => HumanDuration(duration_from_secs(value)).to_string(),
         }
     }
 }
 
-fn time(seconds: f64) -> Duration {
+fn duration_from_secs(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or_default()
 }
 
-/// The thresholds and waiting times that an operator set, by finding. Everything else has its default value.
+/// The thresholds and debounce times that an operator set, by finding. Everything else has its default value.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Thresholds {
-    figures: BTreeMap<(&'static str, &'static str), f64>,
-    waits: BTreeMap<&'static str, Timing>,
+pub struct ThresholdOverrides {
+    values: BTreeMap<(&'static str, &'static str), f64>,
+    timings: BTreeMap<&'static str, DebounceTiming>,
 }
 
 /// Two thresholds of a finding in the wrong order.
 #[derive(Clone, Copy, Debug)]
-pub struct Beside {
-    /// The first one.
-    pub one: &'static Threshold,
-    /// The other one.
-    pub other: &'static Threshold,
-    /// The first one must be at most as high as the other; otherwise, at least as high.
+pub struct ThresholdOrderError {
+    pub threshold: &'static Threshold,
+    pub bound: &'static Threshold,
+    /// Whether `threshold` must be at most as high as `bound`, rather than at least as high.
     pub at_most: bool,
 }
 
-impl fmt::Display for Beside {
+impl fmt::Display for ThresholdOrderError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let way = if self.at_most { "at most" } else { "at least" };
-        write!(f, "{} must be {way} as high as {}", self.one.name, self.other.name)
+        let relation = if self.at_most { "at most" } else { "at least" };
+        write!(f, "{} must be {relation} as high as {}", self.threshold.name, self.bound.name)
     }
 }
 
-impl Thresholds {
+impl ThresholdOverrides {
     /// Sets one threshold, in its own unit.
     pub fn set(&mut self, threshold: &'static Threshold, value: f64) {
-        self.figures.insert((threshold.finding, threshold.name), value);
+        self.values.insert((threshold.finding, threshold.name), value);
     }
 
-    /// Sets the waiting times of a finding.
-    pub fn wait(&mut self, finding: &'static str, timing: Timing) {
-        self.waits.insert(finding, timing);
+    /// Sets the debounce times of a finding.
+    pub fn set_timing(&mut self, finding: &'static str, timing: DebounceTiming) {
+        self.timings.insert(finding, timing);
     }
 
     /// The value of this threshold, in its own unit.
     #[must_use]
-    pub fn of(&self, threshold: &Threshold) -> f64 {
-        if self.figures.is_empty() {
-            return threshold.usual;
+    pub fn value(&self, threshold: &Threshold) -> f64 {
+        if self.values.is_empty() {
+            return threshold.default_value;
         }
-        self.figures.get(&(threshold.finding, threshold.name)).copied().unwrap_or(threshold.usual)
+        self.values.get(&(threshold.finding, threshold.name)).copied().unwrap_or(threshold.default_value)
     }
 
     /// The value as a whole number. Fractions are dropped.
     #[must_use]
     pub fn count(&self, threshold: &Threshold) -> u64 {
-        self.of(threshold) as u64
+        self.value(threshold) as u64
     }
 
-    /// The value as a time, for a threshold that is a time.
+    /// The value of a time threshold.
     #[must_use]
-    pub fn time(&self, threshold: &Threshold) -> Duration {
-        time(self.of(threshold))
+    pub fn duration(&self, threshold: &Threshold) -> Duration {
+        duration_from_secs(self.value(threshold))
     }
 
-    /// The waiting times of this finding; `usual` if none are set.
+    /// Returns the debounce times of `finding`, or `default` if none are set.
     #[must_use]
-    pub fn timing(&self, finding: &str, usual: Timing) -> Timing {
-        self.waits.get(finding).copied().unwrap_or(usual)
+    pub fn timing(&self, finding: &str, default: DebounceTiming) -> DebounceTiming {
+        self.timings.get(finding).copied().unwrap_or(default)
     }
 
-    /// Every threshold and waiting time that is set, by finding and name. Waiting times appear as `opens-after` and
-    /// `closes-after`, in seconds.
-    pub fn all(&self) -> impl Iterator<Item = (&'static str, &'static str, f64)> {
-        let figures = self.figures.iter().map(|((finding, name), value)| (*finding, *name, *value));
-        let waits = self.waits.iter().flat_map(|(finding, timing)| {
+    /// Iterates over all overrides, by finding and name. Debounce times appear as `opens-after` and `closes-after`, in
+    /// seconds.
+    pub fn iter(&self) -> impl Iterator<Item = (&'static str, &'static str, f64)> {
+        let values = self.values.iter().map(|((finding, name), value)| (*finding, *name, *value));
+        let timings = self.timings.iter().flat_map(|(finding, timing)| {
             [
                 (*finding, OPENS_AFTER, timing.open_after.as_secs_f64()),
                 (*finding, CLOSES_AFTER, timing.close_after.as_secs_f64()),
             ]
         });
-        figures.chain(waits)
+        values.chain(timings)
     }
 
-    /// The thresholds of one finding that are in the wrong order. With them the finding would open and close at once.
+    /// Returns the thresholds of one finding that are in the wrong order, which would make it open and close at once.
     #[must_use]
-    pub fn misfits(&self, figures: &[&'static Threshold]) -> Vec<Beside> {
-        let misfit = |&one: &&'static Threshold| {
-            let (other, at_most) = match one.beside? {
-                Side::AtMost(other) => (other, true),
-                Side::AtLeast(other) => (other, false),
+    pub fn order_violations(&self, thresholds: &[&'static Threshold]) -> Vec<ThresholdOrderError> {
+        let violation = |&threshold: &&'static Threshold| {
+            let (bound, at_most) = match threshold.constraint? {
+                ThresholdConstraint::AtMost(bound) => (bound, true),
+                ThresholdConstraint::AtLeast(bound) => (bound, false),
             };
-            let (here, there) = (self.of(one), self.of(other));
-            (if at_most { here > there } else { here < there }).then_some(Beside { one, other, at_most })
+            let (value, bound_value) = (self.value(threshold), self.value(bound));
+            (if at_most { value > bound_value } else { value < bound_value }).then_some(ThresholdOrderError {
+                threshold,
+                bound,
+                at_most,
+            })
         };
-        figures.iter().filter_map(misfit).collect()
+        thresholds.iter().filter_map(violation).collect()
     }
 }
 
-/// The name under which [`Timing::open_after`] is set.
+/// The name under which [`DebounceTiming::open_after`] is set.
 pub const OPENS_AFTER: &str = "opens-after";
 
-/// The name under which [`Timing::close_after`] is set.
+/// The name under which [`DebounceTiming::close_after`] is set.
 pub const CLOSES_AFTER: &str = "closes-after";
 
-/// The longest waiting time that may be set.
-pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
+/// The longest debounce time that may be set.
+pub const MAX_DEBOUNCE: Duration = Duration::from_secs(3_600);
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnosis::ALL;
+    use crate::diagnosis::ALL_RULES;
 
     #[test]
-    fn every_finding_names_its_own_and_the_usual_values_fit() {
-        for rule in ALL {
+    fn default_thresholds_are_valid_and_belong_to_their_rule() {
+        for rule in ALL_RULES {
             let mut names = Vec::new();
             for threshold in rule.thresholds {
                 assert_eq!(threshold.finding, rule.name);
-                assert!((threshold.least..=threshold.most).contains(&threshold.usual), "{threshold:?}");
+                assert!((threshold.min..=threshold.max).contains(&threshold.default_value), "{threshold:?}");
                 assert!(!threshold.source.is_empty() && !names.contains(&threshold.name), "{threshold:?}");
                 names.push(threshold.name);
             }
-            assert!(Thresholds::default().misfits(rule.thresholds).is_empty(), "{}", rule.name);
-            assert!(rule.timing.open_after <= WAIT_MAX && rule.timing.close_after <= WAIT_MAX, "{}", rule.name);
+            assert!(ThresholdOverrides::default().order_violations(rule.thresholds).is_empty(), "{}", rule.name);
+            assert!(rule.timing.open_after <= MAX_DEBOUNCE && rule.timing.close_after <= MAX_DEBOUNCE, "{}", rule.name);
         }
     }
 
     #[test]
-    fn what_is_set_counts_and_what_would_open_and_close_at_once_is_told() {
-        let rule = crate::diagnosis::rule("host-busy").unwrap();
+    fn applies_overrides_and_reports_order_violations() {
+        let rule = crate::diagnosis::find_rule("host-busy").unwrap();
         let [above, below, ..] = rule.thresholds else { panic!("{rule:?}") };
-        let mut thresholds = Thresholds::default();
+        let mut thresholds = ThresholdOverrides::default();
         thresholds.set(above, 60.0);
-        assert_eq!((thresholds.of(above), thresholds.of(below)), (60.0, 75.0));
-        let misfits: Vec<String> = thresholds.misfits(rule.thresholds).iter().map(ToString::to_string).collect();
-        assert_eq!(misfits, ["clear-below-percent must be at most as high as raised-above-percent"]);
+        assert_eq!((thresholds.value(above), thresholds.value(below)), (60.0, 75.0));
+        let violations: Vec<String> =
+            thresholds.order_violations(rule.thresholds).iter().map(ToString::to_string).collect();
+        assert_eq!(violations, ["clear-below-percent must be at most as high as raised-above-percent"]);
         thresholds.set(below, 55.0);
-        assert!(thresholds.misfits(rule.thresholds).is_empty());
+        assert!(thresholds.order_violations(rule.thresholds).is_empty());
     }
 
     #[test]
     fn a_value_is_shown_with_its_unit() {
-        let rule = crate::diagnosis::rule("etcd-slow-disk").unwrap();
-        let shown: Vec<String> = rule.thresholds.iter().map(|one| one.show(one.usual)).collect();
+        let rule = crate::diagnosis::find_rule("etcd-slow-disk").unwrap();
+        let shown: Vec<String> =
+            rule.thresholds.iter().map(|threshold| threshold.format_value(threshold.default_value)).collect();
         assert_eq!(shown, ["100ms", "250ms"]);
     }
 }

@@ -1,64 +1,64 @@
-//! Time as the engine uses it: two clock readings that the caller hands in, so that every decision can be replayed.
+//! Time types. The caller passes in both clock readings, so every decision can be replayed.
 //!
-//! The monotonic [`Tick`] orders and measures. The wall clock [`UnixMs`] only stamps what outlives the process.
+//! [`MonotonicTime`] orders events and measures durations. The wall clock [`UnixMs`] only timestamps data that outlives
+//! the process.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Milliseconds on a clock that never goes back. The caller chooses the start.
+/// Milliseconds on a monotonic clock. The caller chooses the epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Tick(pub u64);
+pub struct MonotonicTime(pub u64);
 
-impl Tick {
+impl MonotonicTime {
     /// The time that passed since `earlier`; zero if `earlier` is later.
     #[must_use]
-    pub fn since(self, earlier: Tick) -> Duration {
+    pub fn since(self, earlier: MonotonicTime) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 }
 
-impl Add<Duration> for Tick {
-    type Output = Tick;
+impl Add<Duration> for MonotonicTime {
+    type Output = MonotonicTime;
 
-    fn add(self, duration: Duration) -> Tick {
-        Tick(self.0.saturating_add(millis(duration)))
+    fn add(self, duration: Duration) -> MonotonicTime {
+        MonotonicTime(self.0.saturating_add(millis(duration)))
     }
 }
 
-impl Sub<Duration> for Tick {
-    type Output = Tick;
+impl Sub<Duration> for MonotonicTime {
+    type Output = MonotonicTime;
 
-    fn sub(self, duration: Duration) -> Tick {
-        Tick(self.0.saturating_sub(millis(duration)))
+    fn sub(self, duration: Duration) -> MonotonicTime {
+        MonotonicTime(self.0.saturating_sub(millis(duration)))
     }
 }
 
-/// A time on the clock of [`Tick`] that may lie before that clock's start, as the time of a line in a log does.
+/// A [`MonotonicTime`] that may precede the clock's epoch, such as the time of a log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment(i64);
+pub(crate) struct SignedMonotonicTime(i64);
 
-impl Moment {
-    pub(crate) const FIRST: Moment = Moment(i64::MIN);
-    pub(crate) const LAST: Moment = Moment(i64::MAX);
+impl SignedMonotonicTime {
+    pub(crate) const MIN: SignedMonotonicTime = SignedMonotonicTime(i64::MIN);
+    pub(crate) const MAX: SignedMonotonicTime = SignedMonotonicTime(i64::MAX);
 
-    pub(crate) fn before(self, duration: Duration) -> Moment {
-        Moment(self.0.saturating_sub_unsigned(millis(duration)))
+    pub(crate) fn before(self, duration: Duration) -> SignedMonotonicTime {
+        SignedMonotonicTime(self.0.saturating_sub_unsigned(millis(duration)))
     }
 
-    pub(crate) fn after(self, duration: Duration) -> Moment {
-        Moment(self.0.saturating_add_unsigned(millis(duration)))
+    pub(crate) fn after(self, duration: Duration) -> SignedMonotonicTime {
+        SignedMonotonicTime(self.0.saturating_add_unsigned(millis(duration)))
     }
 
-    /// The time between the two, whichever is earlier.
-    pub(crate) fn apart(self, other: Moment) -> Duration {
+    pub(crate) fn abs_diff(self, other: SignedMonotonicTime) -> Duration {
         Duration::from_millis(self.0.abs_diff(other.0))
     }
 }
 
-impl From<Tick> for Moment {
-    fn from(tick: Tick) -> Moment {
-        Moment(i64::try_from(tick.0).unwrap_or(i64::MAX))
+impl From<MonotonicTime> for SignedMonotonicTime {
+    fn from(time: MonotonicTime) -> SignedMonotonicTime {
+        SignedMonotonicTime(i64::try_from(time.0).unwrap_or(i64::MAX))
     }
 }
 
@@ -88,10 +88,10 @@ impl UnixMs {
 
 /// Both clocks, read together by the caller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Now {
+pub struct ClockReading {
     /// For order and durations.
-    pub mono: Tick,
-    /// For the stamps of what is written.
+    pub mono: MonotonicTime,
+    /// For the timestamps of persisted data.
     pub wall: UnixMs,
 }
 
@@ -99,23 +99,23 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A duration for people: `850ms`, `4.2s`, `2m40s`, `3h05m`.
+/// Displays a duration in human-readable form: `850ms`, `4.2s`, `2m40s`, `3h05m`.
 #[derive(Clone, Copy, Debug)]
-pub struct Human(pub Duration);
+pub struct HumanDuration(pub Duration);
 
-impl fmt::Display for Human {
+impl fmt::Display for HumanDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let whole = self.0.as_secs();
-        match whole {
+        let secs = self.0.as_secs();
+        match secs {
             0 => write!(f, "{}ms", self.0.as_millis()),
-            1..10 if self.0.subsec_millis() >= 100 => write!(f, "{}.{}s", whole, self.0.subsec_millis() / 100),
-            1..60 => write!(f, "{whole}s"),
-            60..3600 if whole.is_multiple_of(60) => write!(f, "{}m", whole / 60),
-            60..3600 => write!(f, "{}m{:02}s", whole / 60, whole % 60),
-            172_800.. if whole % 86_400 < 3600 => write!(f, "{}d", whole / 86_400),
-            172_800.. => write!(f, "{}d{:02}h", whole / 86_400, whole % 86_400 / 3600),
-            _ if whole % 3600 < 60 => write!(f, "{}h", whole / 3600),
-            _ => write!(f, "{}h{:02}m", whole / 3600, whole % 3600 / 60),
+            1..10 if self.0.subsec_millis() >= 100 => write!(f, "{}.{}s", secs, self.0.subsec_millis() / 100),
+            1..60 => write!(f, "{secs}s"),
+            60..3600 if secs.is_multiple_of(60) => write!(f, "{}m", secs / 60),
+            60..3600 => write!(f, "{}m{:02}s", secs / 60, secs % 60),
+            172_800.. if secs % 86_400 < 3600 => write!(f, "{}d", secs / 86_400),
+            172_800.. => write!(f, "{}d{:02}h", secs / 86_400, secs % 86_400 / 3600),
+            _ if secs % 3600 < 60 => write!(f, "{}h", secs / 3600),
+            _ => write!(f, "{}h{:02}m", secs / 3600, secs % 3600 / 60),
         }
     }
 }

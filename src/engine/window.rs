@@ -1,113 +1,116 @@
-//! What needs more than one sample: rates and quantiles between two samples of one process, and how often something
-//! happened.
+//! Sliding windows for values that need more than one sample: rates and quantiles between two samples of one process,
+//! and event counts.
 //!
-//! A window reaches from the newest sample back to the oldest one of the same process within [`WINDOW`]. If a counter
-//! fell or the start time differs, it is another process, and the window starts again. Bounded: [`SAMPLES_MAX`] samples
-//! for each node and kind, [`EVENTS_MAX`] events of each sort. Left out: what a figure means (`diagnosis`).
+//! A window spans from the newest sample back to the oldest sample of the same process within [`SAMPLE_WINDOW`]. A
+//! decreased counter or a different start time indicates a new process and resets the window. Memory is bounded:
+//! [`MAX_SAMPLES`] samples per node and kind, [`MAX_EVENTS`] events per type. The values are interpreted in
+//! `diagnosis`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use crate::observation::{
-    APISERVER, CONTROLLER_MANAGER, Container, CpuTimes, EtcdMetrics, EtcdStatus, Facts, Failure, Histogram, NodeName,
-    Observation, Path, ProbeKind, SCHEDULER, Seen, TalosMachine, Target, Vip, VirtualMachine, VmState,
+    APISERVER, CONTROLLER_MANAGER, CpuTimes, EtcdMetrics, EtcdStatus, HistogramSample, NodeName, Observation,
+    PodContainer, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, SCHEDULER, TalosMachine,
+    VipStatus, VirtualMachine, VmState,
 };
-use crate::quantile::quantile;
-use crate::time::Tick;
+use crate::quantile::histogram_quantile;
+use crate::time::MonotonicTime;
 
 /// How far a window reaches back: long enough for a few hundred syncs of an idle etcd, short enough to show a recovery
 /// soon.
-pub const WINDOW: Duration = Duration::from_secs(60);
+pub const SAMPLE_WINDOW: Duration = Duration::from_secs(60);
 
 /// CPU steal is measured over this time. At 30 % steal or more, a limit of 20 % is exceeded within 20 s.
-pub(crate) const STEAL_OVER: Duration = Duration::from_secs(30);
+pub(crate) const STEAL_WINDOW: Duration = Duration::from_secs(30);
 
 /// Changes of the leader are counted over this time: the window of etcd's own alert.
-pub(crate) const ELECTIONS_OVER: Duration = Duration::from_secs(15 * 60);
+pub(crate) const ELECTION_WINDOW: Duration = Duration::from_secs(15 * 60);
 
 /// A clock that moves by this much at once has jumped.
 pub(crate) const CLOCK_JUMP: Duration = Duration::from_millis(900);
 /// The number of samples kept for one node and kind. A window holds 7 of them at the default interval.
-const SAMPLES_MAX: usize = 32;
+const MAX_SAMPLES: usize = 32;
 
-/// The number of events kept of one sort: far more than any rule counts.
-const EVENTS_MAX: usize = 64;
+/// The number of events kept per type: far more than any rule counts.
+const MAX_EVENTS: usize = 64;
 
 /// The static pods whose starts are counted.
-const COUNTED: [&str; 3] = [APISERVER, CONTROLLER_MANAGER, SCHEDULER];
+const TRACKED_PODS: [&str; 3] = [APISERVER, CONTROLLER_MANAGER, SCHEDULER];
 
-/// What is kept for one cluster in addition to the newest observation of each kind.
+/// One cluster's sample and event history, kept in addition to the latest observation of each kind.
 #[derive(Clone, Debug, Default)]
-pub struct Windows {
-    etcd: BTreeMap<NodeName, Samples<EtcdMetrics>>,
-    machines: BTreeMap<NodeName, Samples<TalosMachine>>,
-    elections: Elections,
-    boots: BTreeMap<NodeName, VecDeque<Tick>>,
+pub struct SampleWindows {
+    etcd: BTreeMap<NodeName, ProcessSamples<EtcdMetrics>>,
+    machines: BTreeMap<NodeName, ProcessSamples<TalosMachine>>,
+    elections: ElectionTracker,
+    boots: BTreeMap<NodeName, VecDeque<MonotonicTime>>,
     /// When each machine's clock last jumped against defib's.
-    clock_jumps: BTreeMap<NodeName, Tick>,
-    starts: BTreeMap<NodeName, [Starts; COUNTED.len()]>,
-    holders: VecDeque<(Tick, String)>,
+    clock_jumps: BTreeMap<NodeName, MonotonicTime>,
+    pod_starts: BTreeMap<NodeName, [PodStarts; TRACKED_PODS.len()]>,
+    vip_certificates: VecDeque<(MonotonicTime, String)>,
     certificates: BTreeMap<NodeName, String>,
-    ready_since: BTreeMap<NodeName, Tick>,
+    ready_since: BTreeMap<NodeName, MonotonicTime>,
     /// Whether each API server was ready at its last probe, and when that last changed.
-    readiness: BTreeMap<NodeName, (bool, Option<Tick>)>,
+    readiness: BTreeMap<NodeName, (bool, Option<MonotonicTime>)>,
     /// When the VIP last led to a closed port, or to an API server that was not ready.
-    pub(crate) vip_misled: Option<Tick>,
+    pub(crate) vip_misrouted_at: Option<MonotonicTime>,
     /// When the probe of the VIP last failed.
-    pub(crate) vip_failed: Option<Tick>,
-    /// When the hypervisor last reported that a running VM used its processors.
-    worked: BTreeMap<NodeName, Tick>,
+    pub(crate) vip_failed_at: Option<MonotonicTime>,
+    /// When the hypervisor last reported CPU usage for a running VM.
+    vm_active_at: BTreeMap<NodeName, MonotonicTime>,
 }
 
 /// Samples of one process, the oldest first.
 #[derive(Clone, Debug)]
-struct Samples<T>(VecDeque<(Tick, T)>);
+struct ProcessSamples<T>(VecDeque<(MonotonicTime, T)>);
 
-impl<T> Default for Samples<T> {
-    fn default() -> Samples<T> {
-        Samples(VecDeque::new())
+impl<T> Default for ProcessSamples<T> {
+    fn default() -> ProcessSamples<T> {
+        ProcessSamples(VecDeque::new())
     }
 }
 
-impl<T: Clone> Samples<T> {
+impl<T: Clone> ProcessSamples<T> {
     /// Adds the next sample. Returns false if it is from another process; then the earlier samples are dropped.
-    fn push(&mut self, at: Tick, sample: &T, same_process: impl Fn(&T, &T) -> bool) -> bool {
-        let same = self.0.back().is_none_or(|(_, before)| same_process(before, sample));
+    fn push(&mut self, at: MonotonicTime, sample: &T, same_process: impl Fn(&T, &T) -> bool) -> bool {
+        let same = self.0.back().is_none_or(|(_, previous)| same_process(previous, sample));
         if !same {
             self.0.clear();
         }
-        while self.0.len() >= SAMPLES_MAX || self.0.front().is_some_and(|(first, _)| at.since(*first) > WINDOW) {
+        while self.0.len() >= MAX_SAMPLES || self.0.front().is_some_and(|(first, _)| at.since(*first) > SAMPLE_WINDOW) {
             self.0.pop_front();
         }
         self.0.push_back((at, sample.clone()));
         same
     }
 
-    /// The newest sample, the oldest sample within this time before it, and the time between them.
-    fn ends(&self, within: Duration) -> Option<(&T, &T, Duration)> {
+    /// Returns the oldest sample no more than `within` before the newest, the newest, and the time between them.
+    fn endpoints(&self, within: Duration) -> Option<(&T, &T, Duration)> {
         let (to, last) = self.0.back()?;
         let (from, first) = self.0.iter().find(|(at, _)| to.since(*at) <= within)?;
         (from < to).then(|| (first, last, to.since(*from)))
     }
 }
 
-/// Elections, by the rise of the raft term.
+/// Counts elections by the increase of the raft term.
 #[derive(Clone, Debug, Default)]
-struct Elections {
+struct ElectionTracker {
     cluster_id: u64,
     term: u64,
-    /// When the term rose, and by how much.
-    rises: VecDeque<(Tick, u64)>,
+    /// When the term increased, and by how much.
+    term_increases: VecDeque<(MonotonicTime, u64)>,
 }
 
-impl Elections {
-    fn see(&mut self, at: Tick, status: &EtcdStatus) {
-        // If it is asked through Talos, a member does not report the ID of its cluster.
-        let other = status.cluster_id != 0 && self.cluster_id != 0 && status.cluster_id != self.cluster_id;
-        if other || self.term == 0 {
-            *self = Elections { cluster_id: status.cluster_id, term: status.term, rises: VecDeque::new() };
+impl ElectionTracker {
+    fn observe(&mut self, at: MonotonicTime, status: &EtcdStatus) {
+        // A member that is queried through Talos does not report its cluster ID.
+        let cluster_changed = status.cluster_id != 0 && self.cluster_id != 0 && status.cluster_id != self.cluster_id;
+        if cluster_changed || self.term == 0 {
+            *self =
+                ElectionTracker { cluster_id: status.cluster_id, term: status.term, term_increases: VecDeque::new() };
         } else if status.term > self.term {
-            remember(&mut self.rises, (at, status.term - self.term));
+            push_bounded(&mut self.term_increases, (at, status.term - self.term));
             self.term = status.term;
         }
     }
@@ -115,21 +118,21 @@ impl Elections {
 
 /// The starts of one static pod of a node. Each start creates a container with a new ID.
 #[derive(Clone, Debug, Default)]
-struct Starts {
+struct PodStarts {
     /// The container that ran last.
-    container: String,
-    times: VecDeque<Tick>,
+    container_id: String,
+    times: VecDeque<MonotonicTime>,
 }
 
-impl Starts {
-    fn see(&mut self, at: Tick, name: &str, containers: &[Container]) {
+impl PodStarts {
+    fn observe(&mut self, at: MonotonicTime, name: &str, containers: &[PodContainer]) {
         let running = containers.iter().find(|container| container.name == name && container.running);
-        let Some(running) = running.filter(|running| running.id != self.container) else { return };
+        let Some(running) = running.filter(|running| running.id != self.container_id) else { return };
         // The start time of the first container that defib sees is unknown.
-        if !self.container.is_empty() {
-            remember(&mut self.times, at);
+        if !self.container_id.is_empty() {
+            push_bounded(&mut self.times, at);
         }
-        self.container.clone_from(&running.id);
+        self.container_id.clone_from(&running.id);
     }
 }
 
@@ -143,90 +146,95 @@ pub struct EtcdWindow<'a> {
 }
 
 impl EtcdWindow<'_> {
-    /// The quantile of the syncs of its log to the disk; `None`: there were none.
+    /// The quantile of the WAL fsync latency; `None` if there were no syncs.
     #[must_use]
     pub fn fsync(&self, q: f64) -> Option<Duration> {
-        between(q, &self.earlier.fsync, &self.later.fsync)
+        latency_quantile(q, &self.earlier.fsync, &self.later.fsync)
     }
 
-    /// The quantile of the commits of its database; `None`: there were none.
+    /// The quantile of the backend commit latency; `None` if there were no commits.
     #[must_use]
     pub fn commit(&self, q: f64) -> Option<Duration> {
-        between(q, &self.earlier.commit, &self.later.commit)
+        latency_quantile(q, &self.earlier.commit, &self.later.commit)
     }
 
-    /// The quantile of the round trips to its peers; `None`: there were none.
+    /// The quantile of the peer round-trip time; `None` if there were no round trips.
     #[must_use]
     pub fn peer_round_trip(&self, q: f64) -> Option<Duration> {
-        between(q, &self.earlier.peer_round_trip, &self.later.peer_round_trip)
+        latency_quantile(q, &self.earlier.peer_round_trip, &self.later.peer_round_trip)
     }
 
-    /// The number of heartbeats that it sent late as the leader; `None`: not reported.
+    /// The number of heartbeats that the member sent late as the leader; `None` if not reported.
     #[must_use]
-    pub fn heartbeats_late(&self) -> Option<f64> {
+    pub fn late_heartbeats(&self) -> Option<f64> {
         Some(self.later.heartbeat_send_failures? - self.earlier.heartbeat_send_failures?)
     }
 
-    /// The number of failed messages to its peers; `None`: not reported.
+    /// The number of failed messages to peers; `None` if not reported.
     #[must_use]
     pub fn peer_failures(&self) -> Option<f64> {
         Some(self.later.peer_sent_failures? - self.earlier.peer_sent_failures?)
     }
 
-    /// Bytes that it received from another member while it was the leader, because each follower answers every
-    /// heartbeat. `None`: it was not the leader, or this is not reported. Followers send each other almost nothing.
+    /// Returns the bytes received from `member` while this member was the leader. Every follower responds to each
+    /// heartbeat, but followers send each other almost nothing. `None` if this member was not the leader, or the metric
+    /// is not reported.
     #[must_use]
     pub fn received_from(&self, member: u64) -> Option<f64> {
-        let of = |metrics: &EtcdMetrics| {
-            let own = metrics.received_bytes.iter().find(|(sender, _)| *sender == member);
-            own.map_or(0.0, |(_, bytes)| *bytes)
+        let bytes_from = |metrics: &EtcdMetrics| {
+            let entry = metrics.received_bytes.iter().find(|(sender, _)| *sender == member);
+            entry.map_or(0.0, |(_, bytes)| *bytes)
         };
-        let led = [self.earlier, self.later].into_iter().all(|metrics| metrics.is_leader == Some(true));
-        (led && !self.later.received_bytes.is_empty()).then(|| of(self.later) - of(self.earlier))
+        let was_leader = [self.earlier, self.later].into_iter().all(|metrics| metrics.is_leader == Some(true));
+        (was_leader && !self.later.received_bytes.is_empty()).then(|| bytes_from(self.later) - bytes_from(self.earlier))
     }
 }
 
-impl Windows {
-    /// Folds one observation in. The caller keeps the observations in order.
-    pub fn fold(&mut self, observation: &Observation) {
-        let (at, is_balanced) = (observation.at, matches!(observation.path, Path::LoadBalancer(_)));
-        self.see_endpoint(observation, is_balanced);
-        self.see_readiness(observation);
-        let facts = match &observation.seen {
-            Seen::Healthy(facts) => facts,
+impl SampleWindows {
+    /// Records one observation. The caller must pass observations in order.
+    pub fn observe(&mut self, observation: &Observation) {
+        let (at, is_balanced) = (observation.finished_at, matches!(observation.path, ProbePath::LoadBalancer(_)));
+        self.observe_endpoint(observation, is_balanced);
+        self.observe_readiness(observation);
+        let facts = match &observation.outcome {
+            ProbeOutcome::Healthy(facts) => facts,
             _ => {
-                self.gone(observation);
+                self.observe_failure(observation);
                 return;
             }
         };
         match (&observation.target, facts) {
-            (Target::Node(_, node), Facts::EtcdMetrics(metrics)) => {
-                self.etcd.entry(node.clone()).or_default().push(at, metrics, same_member);
+            (ProbeTarget::Node(_, node), ProbeData::EtcdMetrics(metrics)) => {
+                self.etcd.entry(node.clone()).or_default().push(at, metrics, is_same_process);
             }
-            (Target::Node(_, node), Facts::TalosMachine(machine)) => {
+            (ProbeTarget::Node(_, node), ProbeData::TalosMachine(machine)) => {
                 let samples = self.machines.entry(node.clone()).or_default();
                 let before = samples.0.back().and_then(|(_, before)| before.clock_offset_ms);
-                let moved = before.zip(machine.clock_offset_ms).map_or(0, |(before, now)| before.abs_diff(now));
-                if Duration::from_millis(moved) >= CLOCK_JUMP {
+                let offset_change =
+                    before.zip(machine.clock_offset_ms).map_or(0, |(before, current)| before.abs_diff(current));
+                if Duration::from_millis(offset_change) >= CLOCK_JUMP {
                     self.clock_jumps.insert(node.clone(), at);
                 }
-                // A counter can also fall without a boot. Then the kernel names the same start as before.
-                let started = |one: &TalosMachine| Some(one.boot_time_s).filter(|at| *at > 0);
-                let same_kernel = samples.0.back().and_then(|(_, one)| started(one)) == Some(machine.boot_time_s);
+                // A counter can also decrease without a reboot. The kernel then reports the same boot time as before.
+                let boot_time = |sample: &TalosMachine| Some(sample.boot_time_s).filter(|at| *at > 0);
+                let same_kernel =
+                    samples.0.back().and_then(|(_, sample)| boot_time(sample)) == Some(machine.boot_time_s);
                 if !samples.push(at, machine, |a, b| b.cpu.total_s() >= a.cpu.total_s()) && !same_kernel {
-                    remember(self.boots.entry(node.clone()).or_default(), at);
+                    push_bounded(self.boots.entry(node.clone()).or_default(), at);
                 }
             }
-            (Target::Node(_, node), Facts::HypervisorVm(vm)) => self.see_vm(node, vm, at),
-            (Target::Node(_, node), Facts::TalosContainers(containers)) => {
-                let starts = match self.starts.get_mut(node) {
+            (ProbeTarget::Node(_, node), ProbeData::HypervisorVm(vm)) => self.observe_vm(node, vm, at),
+            (ProbeTarget::Node(_, node), ProbeData::TalosContainers(containers)) => {
+                let starts = match self.pod_starts.get_mut(node) {
                     Some(starts) => starts,
-                    None => self.starts.entry(node.clone()).or_default(),
+                    None => self.pod_starts.entry(node.clone()).or_default(),
                 };
-                starts.iter_mut().zip(COUNTED).for_each(|(starts, name)| starts.see(at, name, containers));
+                starts.iter_mut().zip(TRACKED_PODS).for_each(|(starts, name)| starts.observe(at, name, containers));
             }
-            (Target::Node(..), Facts::EtcdStatus(status)) if !status.learner => self.elections.see(at, status),
-            (Target::Node(_, node), Facts::Apiserver(apiserver)) => {
+            (ProbeTarget::Node(..), ProbeData::EtcdStatus(status)) if !status.learner => {
+                self.elections.observe(at, status)
+            }
+            (ProbeTarget::Node(_, node), ProbeData::Apiserver(apiserver)) => {
                 let known = self.certificates.get(node);
                 if !apiserver.certificate_sha256.is_empty() && known != Some(&apiserver.certificate_sha256) {
                     self.certificates.insert(node.clone(), apiserver.certificate_sha256.clone());
@@ -237,73 +245,77 @@ impl Windows {
                     _ => {}
                 }
             }
-            (Target::Vip(_), Facts::Vip(vip)) if !is_balanced && !vip.certificate_sha256.is_empty() => {
-                let same = self.holders.back().is_some_and(|(_, shown)| *shown == vip.certificate_sha256);
+            (ProbeTarget::Vip(_), ProbeData::Vip(vip)) if !is_balanced && !vip.certificate_sha256.is_empty() => {
+                let same =
+                    self.vip_certificates.back().is_some_and(|(_, fingerprint)| *fingerprint == vip.certificate_sha256);
                 if !same {
-                    remember(&mut self.holders, (at, vip.certificate_sha256.clone()));
+                    push_bounded(&mut self.vip_certificates, (at, vip.certificate_sha256.clone()));
                 }
             }
             _ => {}
         }
     }
 
-    fn see_endpoint(&mut self, observation: &Observation, is_balanced: bool) {
-        let at = observation.at;
+    fn observe_endpoint(&mut self, observation: &Observation, is_balanced: bool) {
+        let at = observation.finished_at;
         if is_balanced {
             // The certificate shows which backend answered, not which node holds the address.
-            self.holders.clear();
+            self.vip_certificates.clear();
         }
         if let (
-            Target::Vip(_),
-            Seen::Unhealthy(Failure::Refused) | Seen::Healthy(Facts::Vip(Vip { ready: false, .. })),
-        ) = (&observation.target, &observation.seen)
+            ProbeTarget::Vip(_),
+            ProbeOutcome::Unhealthy(ProbeFailure::Refused)
+            | ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { ready: false, .. })),
+        ) = (&observation.target, &observation.outcome)
         {
-            self.vip_misled = Some(at);
+            self.vip_misrouted_at = Some(at);
         }
-        if let (Target::Vip(_), Seen::Unhealthy(_)) = (&observation.target, &observation.seen) {
-            self.vip_failed = Some(at);
+        if let (ProbeTarget::Vip(_), ProbeOutcome::Unhealthy(_)) = (&observation.target, &observation.outcome) {
+            self.vip_failed_at = Some(at);
         }
     }
 
-    fn see_readiness(&mut self, observation: &Observation) {
-        let (Target::Node(_, node), ProbeKind::Apiserver) = (&observation.target, observation.kind) else { return };
-        let is_ready = match &observation.seen {
-            Seen::Healthy(facts) => matches!(facts, Facts::Apiserver(apiserver) if apiserver.ready),
-            Seen::Unhealthy(_) => false,
-            Seen::Unknown(_) => return,
+    fn observe_readiness(&mut self, observation: &Observation) {
+        let (ProbeTarget::Node(_, node), ProbeKind::Apiserver) = (&observation.target, observation.kind) else {
+            return;
+        };
+        let is_ready = match &observation.outcome {
+            ProbeOutcome::Healthy(facts) => matches!(facts, ProbeData::Apiserver(apiserver) if apiserver.ready),
+            ProbeOutcome::Unhealthy(_) => false,
+            ProbeOutcome::Unknown(_) => return,
         };
         match self.readiness.get_mut(node) {
             Some((was_ready, _)) if *was_ready == is_ready => {}
-            Some(known) => *known = (is_ready, Some(observation.at)),
+            Some(known) => *known = (is_ready, Some(observation.finished_at)),
             None => drop(self.readiness.insert(node.clone(), (is_ready, None))),
         }
     }
 
     /// When a node's API server last became ready, or stopped being ready; `None`: not since defib started.
-    pub(crate) fn readiness_changed(&self, node: &NodeName) -> Option<Tick> {
+    pub(crate) fn readiness_changed_at(&self, node: &NodeName) -> Option<MonotonicTime> {
         self.readiness.get(node)?.1
     }
 
-    /// Notes when a running VM last worked. A VM that does not run is not expected to work.
-    fn see_vm(&mut self, node: &NodeName, vm: &VirtualMachine, at: Tick) {
+    /// Records when a running VM last used CPU. A stopped VM is not expected to use any.
+    fn observe_vm(&mut self, node: &NodeName, vm: &VirtualMachine, at: MonotonicTime) {
         if vm.state != VmState::Running {
-            self.worked.remove(node);
-        } else if vm.cpu().is_some_and(|cpu| cpu >= VirtualMachine::FLAT_BELOW_PERCENT) {
-            match self.worked.get_mut(node) {
-                Some(worked) => *worked = at,
-                None => drop(self.worked.insert(node.clone(), at)),
+            self.vm_active_at.remove(node);
+        } else if vm.cpu_usage().is_some_and(|cpu| cpu >= VirtualMachine::HUNG_BELOW_PERCENT) {
+            match self.vm_active_at.get_mut(node) {
+                Some(active_at) => *active_at = at,
+                None => drop(self.vm_active_at.insert(node.clone(), at)),
             }
         }
     }
 
-    /// When a node's running VM was last reported to use its processors; `None`: never.
+    /// When a node's running VM was last reported to use CPU; `None` if never.
     #[must_use]
-    pub fn vm_worked(&self, node: &NodeName) -> Option<Tick> {
-        self.worked.get(node).copied()
+    pub fn vm_last_active(&self, node: &NodeName) -> Option<MonotonicTime> {
+        self.vm_active_at.get(node).copied()
     }
 
-    fn gone(&mut self, observation: &Observation) {
-        if let (Target::Node(_, node), ProbeKind::Apiserver) = (&observation.target, observation.kind) {
+    fn observe_failure(&mut self, observation: &Observation) {
+        if let (ProbeTarget::Node(_, node), ProbeKind::Apiserver) = (&observation.target, observation.kind) {
             self.ready_since.remove(node);
         }
     }
@@ -311,12 +323,12 @@ impl Windows {
     /// The metrics of a node's member over its window; `None` before its second scrape.
     #[must_use]
     pub fn etcd(&self, node: &NodeName) -> Option<EtcdWindow<'_>> {
-        let (earlier, later, length) = self.etcd.get(node)?.ends(WINDOW)?;
+        let (earlier, later, length) = self.etcd.get(node)?.endpoints(SAMPLE_WINDOW)?;
         Some(EtcdWindow { earlier, later, length })
     }
 
-    /// Whether a node's member received anything from another between its last two scrapes, both made since `from`.
-    pub(crate) fn hears(&self, node: &NodeName, member: u64, from: Tick) -> bool {
+    /// Whether a node's member received anything from `member` between its last two scrapes, both made since `from`.
+    pub(crate) fn has_received_from(&self, node: &NodeName, member: u64, from: MonotonicTime) -> bool {
         let scrapes = self.etcd.get(node).into_iter().flat_map(|samples| samples.0.iter().rev());
         let mut bytes = scrapes.take_while(|(at, _)| *at >= from).map(|(_, metrics)| {
             metrics.received_bytes.iter().find(|(sender, _)| *sender == member).map_or(0.0, |(_, bytes)| *bytes)
@@ -324,134 +336,147 @@ impl Windows {
         bytes.next().zip(bytes.next()).is_some_and(|(later, earlier)| later > earlier)
     }
 
-    /// The share of a machine's processor time, in percent, that its hypervisor gave to others lately. `None` before
-    /// its second sample, or if no time passed.
+    /// Returns a machine's recent CPU steal time in percent. `None` before the second sample, or if no time passed.
     #[must_use]
     pub fn steal_percent(&self, node: &NodeName) -> Option<f64> {
-        let (earlier, later, _) = self.machines.get(node)?.ends(STEAL_OVER)?;
-        percent(earlier, later, |cpu| cpu.steal_s)
+        let (earlier, later, _) = self.machines.get(node)?.endpoints(STEAL_WINDOW)?;
+        cpu_percent(earlier, later, |cpu| cpu.steal_s)
     }
 
-    /// The same for the time in which it was idle and waited for a disk.
+    /// Returns a machine's recent I/O wait time in percent.
     pub(crate) fn iowait_percent(&self, node: &NodeName) -> Option<f64> {
-        let (earlier, later, _) = self.machines.get(node)?.ends(STEAL_OVER)?;
-        percent(earlier, later, |cpu| cpu.iowait_s)
+        let (earlier, later, _) = self.machines.get(node)?.endpoints(STEAL_WINDOW)?;
+        cpu_percent(earlier, later, |cpu| cpu.iowait_s)
     }
 
-    /// When a machine's steal began: all of it in the window, at the highest rate between two samples. An average
-    /// passes its limit long after that.
-    pub(crate) fn steal_began(&self, node: &NodeName) -> Option<Tick> {
+    /// Estimates when CPU steal began, assuming that all steal in the window accrued at the highest rate between two
+    /// samples. An average crosses its limit much later.
+    pub(crate) fn steal_onset(&self, node: &NodeName) -> Option<MonotonicTime> {
         let samples = self.machines.get(node)?;
-        let steal = |earlier, later| percent(earlier, later, |cpu| cpu.steal_s);
-        let rates = samples.0.iter().zip(samples.0.iter().skip(1)).filter_map(|((_, one), (_, next))| steal(one, next));
-        let (earlier, later, length) = samples.ends(WINDOW)?;
+        let steal = |earlier, later| cpu_percent(earlier, later, |cpu| cpu.steal_s);
+        let rates = samples
+            .0
+            .iter()
+            .zip(samples.0.iter().skip(1))
+            .filter_map(|((_, previous), (_, next))| steal(previous, next));
+        let (earlier, later, length) = samples.endpoints(SAMPLE_WINDOW)?;
         let share = steal(earlier, later)? / rates.reduce(f64::max).filter(|rate| *rate > 0.0)?;
         Some(samples.0.back()?.0 - length.mul_f64(share.clamp(0.0, 1.0)))
     }
 
     /// When a node's clock last jumped against defib's.
-    pub(crate) fn clock_jumped(&self, node: &NodeName) -> Option<Tick> {
+    pub(crate) fn last_clock_jump(&self, node: &NodeName) -> Option<MonotonicTime> {
         self.clock_jumps.get(node).copied()
     }
 
     /// When a node's machine was last seen to have booted.
-    pub(crate) fn last_boot(&self, node: &NodeName) -> Option<Tick> {
+    pub(crate) fn last_boot(&self, node: &NodeName) -> Option<MonotonicTime> {
         self.boots.get(node)?.back().copied()
     }
 
-    /// How often the raft term rose since `from`, as far as defib saw it. Every election raises it.
+    /// The observed increase of the raft term since `from`. Every election increases the term.
     #[must_use]
-    pub fn elections_since(&self, from: Tick) -> u64 {
-        self.elections.rises.iter().filter(|(at, _)| *at >= from).map(|(_, by)| by).sum()
+    pub fn elections_since(&self, from: MonotonicTime) -> u64 {
+        self.elections.term_increases.iter().filter(|(at, _)| *at >= from).map(|(_, increase)| increase).sum()
     }
 
-    /// How often a node's machine booted since `from`, as far as defib saw it.
+    /// The number of observed boots of a node's machine since `from`.
     #[must_use]
-    pub fn boots_since(&self, node: &NodeName, from: Tick) -> usize {
+    pub fn boots_since(&self, node: &NodeName, from: MonotonicTime) -> usize {
         self.boots.get(node).map_or(0, |boots| boots.iter().filter(|at| **at >= from).count())
     }
 
-    /// When a static pod of a node started since `from`, as far as defib saw it, the earliest first. Only API servers,
-    /// controller managers and schedulers are counted.
-    pub fn starts_since(&self, node: &NodeName, name: &str, from: Tick) -> impl DoubleEndedIterator<Item = Tick> {
-        let place = COUNTED.iter().position(|counted| *counted == name);
-        let starts = place.and_then(|place| self.starts.get(node)?.get(place));
+    /// Returns the observed starts of a node's static pod since `from`, earliest first. Only API servers, controller
+    /// managers and schedulers are tracked.
+    pub fn starts_since(
+        &self,
+        node: &NodeName,
+        name: &str,
+        from: MonotonicTime,
+    ) -> impl DoubleEndedIterator<Item = MonotonicTime> {
+        let index = TRACKED_PODS.iter().position(|tracked| *tracked == name);
+        let starts = index.and_then(|index| self.pod_starts.get(node)?.get(index));
         starts.into_iter().flat_map(|starts| &starts.times).copied().filter(move |at| *at >= from)
     }
 
-    /// The node whose certificate the VIP showed last on a new connection. `None` if several API servers share a
-    /// certificate.
+    /// Returns the node whose certificate the VIP last presented on a new connection. `None` if several API servers
+    /// share a certificate.
     #[must_use]
-    pub fn holder(&self) -> Option<&NodeName> {
-        self.owner(&self.holders.back()?.1)
+    pub fn vip_holder(&self) -> Option<&NodeName> {
+        self.certificate_owner(&self.vip_certificates.back()?.1)
     }
 
-    /// Whether the certificate that the VIP showed last belongs to none of these nodes' API servers, although the
-    /// certificate of each is known.
+    /// Whether the certificate that the VIP last presented belongs to none of these nodes' API servers, although all of
+    /// their certificates are known.
     #[must_use]
-    pub fn holder_is_unknown(&self, nodes: &[NodeName]) -> bool {
-        let shown = self.holders.back().map(|(_, shown)| shown);
-        let own: Option<Vec<&String>> = nodes.iter().map(|node| self.certificates.get(node)).collect();
-        shown.zip(own).is_some_and(|(shown, own)| !own.contains(&shown))
+    pub fn is_vip_holder_unknown(&self, nodes: &[NodeName]) -> bool {
+        let presented = self.vip_certificates.back().map(|(_, presented)| presented);
+        let known: Option<Vec<&String>> = nodes.iter().map(|node| self.certificates.get(node)).collect();
+        presented.zip(known).is_some_and(|(presented, known)| !known.contains(&presented))
     }
 
     /// The nodes that held the VIP since `from`, one entry for each change, as far as the certificates show it. The
     /// first is the holder at `from`.
-    pub fn holders_since(&self, from: Tick) -> impl Iterator<Item = &NodeName> {
-        let before = self.holders.iter().take_while(|(at, _)| *at < from).count();
-        self.holders.iter().skip(before.saturating_sub(1)).filter_map(|(_, shown)| self.owner(shown))
+    pub fn vip_holders_since(&self, from: MonotonicTime) -> impl Iterator<Item = &NodeName> {
+        let before = self.vip_certificates.iter().take_while(|(at, _)| *at < from).count();
+        self.vip_certificates
+            .iter()
+            .skip(before.saturating_sub(1))
+            .filter_map(|(_, presented)| self.certificate_owner(presented))
     }
 
     /// When the VIP moved from one node to another since `from`, in order, as far as the certificates show it.
-    pub fn moves_since(&self, from: Tick) -> impl Iterator<Item = Tick> {
+    pub fn vip_moves_since(&self, from: MonotonicTime) -> impl Iterator<Item = MonotonicTime> {
         let mut holder = None;
-        let told = self.holders.iter().filter_map(|(at, shown)| Some((*at, self.owner(shown)?)));
+        let holders =
+            self.vip_certificates.iter().filter_map(|(at, presented)| Some((*at, self.certificate_owner(presented)?)));
         let moved = move |(at, owner)| (holder.replace(owner).is_some_and(|before| before != owner)).then_some(at);
-        told.filter_map(moved).filter(move |at| *at >= from)
+        holders.filter_map(moved).filter(move |at| *at >= from)
     }
 
-    fn owner(&self, shown: &str) -> Option<&NodeName> {
-        let mut owners = self.certificates.iter().filter(|(_, own)| *own == shown).map(|(node, _)| node);
+    fn certificate_owner(&self, presented: &str) -> Option<&NodeName> {
+        let mut owners =
+            self.certificates.iter().filter(|(_, certificate)| *certificate == presented).map(|(node, _)| node);
         let first = owners.next()?;
         owners.next().is_none().then_some(first)
     }
 
     /// Since when a node's API server has been ready without interruption, as far as defib saw it.
     #[must_use]
-    pub fn ready_since(&self, node: &NodeName) -> Option<Tick> {
+    pub fn ready_since(&self, node: &NodeName) -> Option<MonotonicTime> {
         self.ready_since.get(node).copied()
     }
 }
 
-/// The share of one sort in the processor time between two samples; `None`: no time passed.
-fn percent(earlier: &TalosMachine, later: &TalosMachine, sort: fn(&CpuTimes) -> f64) -> Option<f64> {
+/// Returns the percentage of CPU time between two samples that `select` selects; `None` if no time passed.
+fn cpu_percent(earlier: &TalosMachine, later: &TalosMachine, select: fn(&CpuTimes) -> f64) -> Option<f64> {
     let total = later.cpu.total_s() - earlier.cpu.total_s();
     // On some hypervisors, steal may go back by a tick.
-    let part = (sort(&later.cpu) - sort(&earlier.cpu)).max(0.0);
+    let part = (select(&later.cpu) - select(&earlier.cpu)).max(0.0);
     (total > 0.0).then(|| (100.0 * part / total).min(100.0))
 }
 
-fn between(q: f64, earlier: &Histogram, later: &Histogram) -> Option<Duration> {
-    Duration::try_from_secs_f64(quantile(q, earlier, later)?).ok()
+fn latency_quantile(q: f64, earlier: &HistogramSample, later: &HistogramSample) -> Option<Duration> {
+    Duration::try_from_secs_f64(histogram_quantile(q, earlier, later)?).ok()
 }
 
 /// Whether both scrapes are from one process: no counter fell, and the start time is the same. A missing value counts
 /// as equal.
-fn same_member(earlier: &EtcdMetrics, later: &EtcdMetrics) -> bool {
-    let grown = |count: fn(&EtcdMetrics) -> Option<f64>| {
+fn is_same_process(earlier: &EtcdMetrics, later: &EtcdMetrics) -> bool {
+    let not_decreased = |count: fn(&EtcdMetrics) -> Option<f64>| {
         count(earlier).zip(count(later)).is_none_or(|(before, after)| after >= before)
     };
-    let started = earlier.process_start_s.zip(later.process_start_s).is_none_or(|(a, b)| (a - b).abs() < 0.5);
-    started
+    let same_start = earlier.process_start_s.zip(later.process_start_s).is_none_or(|(a, b)| (a - b).abs() < 0.5);
+    same_start
         && later.fsync.count >= earlier.fsync.count
         && later.commit.count >= earlier.commit.count
-        && grown(|metrics| metrics.leader_changes)
-        && grown(|metrics| metrics.heartbeat_send_failures)
-        && grown(|metrics| metrics.peer_sent_failures)
+        && not_decreased(|metrics| metrics.leader_changes)
+        && not_decreased(|metrics| metrics.heartbeat_send_failures)
+        && not_decreased(|metrics| metrics.peer_sent_failures)
 }
 
-fn remember<T>(events: &mut VecDeque<T>, event: T) {
-    if events.len() >= EVENTS_MAX {
+fn push_bounded<T>(events: &mut VecDeque<T>, event: T) {
+    if events.len() >= MAX_EVENTS {
         events.pop_front();
     }
     events.push_back(event);
@@ -460,47 +485,55 @@ fn remember<T>(events: &mut VecDeque<T>, event: T) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{CpuTimes, Path, ProbeKind};
+    use crate::observation::{CpuTimes, ProbeKind, ProbePath};
 
-    fn see(windows: &mut Windows, at_s: u64, kind: ProbeKind, facts: Facts) {
-        let target = Target::Node("prod".to_owned(), "cp1".to_owned());
-        let (sent, at) = (Tick(at_s * 1_000), Tick(at_s * 1_000));
-        windows.fold(&Observation { target, path: Path::Direct, kind, sent, at, seen: Seen::Healthy(facts) });
+    fn feed(windows: &mut SampleWindows, at_s: u64, kind: ProbeKind, facts: ProbeData) {
+        let target = ProbeTarget::Node("prod".to_owned(), "cp1".to_owned());
+        let (sent, at) = (MonotonicTime(at_s * 1_000), MonotonicTime(at_s * 1_000));
+        windows.observe(&Observation {
+            target,
+            path: ProbePath::Direct,
+            kind,
+            sent_at: sent,
+            finished_at: at,
+            outcome: ProbeOutcome::Healthy(facts),
+        });
     }
 
-    fn scrape(windows: &mut Windows, at_s: u64, count: f64, start_s: f64) {
-        let fsync = Histogram { buckets: vec![(0.001, 0.0), (0.002, count), (f64::INFINITY, count)], sum: 0.0, count };
+    fn scrape(windows: &mut SampleWindows, at_s: u64, count: f64, start_s: f64) {
+        let fsync =
+            HistogramSample { buckets: vec![(0.001, 0.0), (0.002, count), (f64::INFINITY, count)], sum: 0.0, count };
         let metrics = EtcdMetrics { fsync, process_start_s: Some(start_s), ..EtcdMetrics::default() };
-        see(windows, at_s, ProbeKind::EtcdMetrics, Facts::EtcdMetrics(metrics.into()));
+        feed(windows, at_s, ProbeKind::EtcdMetrics, ProbeData::EtcdMetrics(metrics.into()));
     }
 
-    fn sample(windows: &mut Windows, at_s: u64, idle_s: f64, steal_s: f64) {
+    fn sample_cpu(windows: &mut SampleWindows, at_s: u64, idle_s: f64, steal_s: f64) {
         let cpu = CpuTimes { idle_s, steal_s, ..CpuTimes::default() };
         let machine = TalosMachine { cpu, ..TalosMachine::default() };
-        see(windows, at_s, ProbeKind::TalosMachine, Facts::TalosMachine(machine.into()));
+        feed(windows, at_s, ProbeKind::TalosMachine, ProbeData::TalosMachine(machine.into()));
     }
 
     #[test]
-    fn one_scrape_is_no_window_and_a_minute_is_the_longest() {
-        let (mut windows, node) = (Windows::default(), "cp1".to_owned());
+    fn window_needs_two_scrapes_and_spans_at_most_a_minute() {
+        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
         scrape(&mut windows, 0, 10.0, 1.0);
         assert!(windows.etcd(&node).is_none());
         for at_s in 1..=30 {
             scrape(&mut windows, at_s * 10, 10.0 + f64::from(u32::try_from(at_s).unwrap()), 1.0);
-            assert!(windows.etcd(&node).is_some_and(|window| window.length <= WINDOW));
+            assert!(windows.etcd(&node).is_some_and(|window| window.length <= SAMPLE_WINDOW));
         }
         let window = windows.etcd(&node).unwrap();
-        assert_eq!((window.length, window.fsync(0.5)), (WINDOW, Some(Duration::from_micros(1_500))));
+        assert_eq!((window.length, window.fsync(0.5)), (SAMPLE_WINDOW, Some(Duration::from_micros(1_500))));
     }
 
     #[test]
-    fn only_a_member_that_leads_all_the_time_knows_whom_it_does_not_hear() {
-        let received = |led: [bool; 2], bytes: [&[(u64, f64)]; 2], from: u64| {
-            let (mut windows, node) = (Windows::default(), "cp1".to_owned());
-            for (at_s, (leads, bytes)) in [0, 10].into_iter().zip(led.into_iter().zip(bytes)) {
+    fn received_bytes_require_leadership_for_whole_window() {
+        let received = |leadership: [bool; 2], bytes: [&[(u64, f64)]; 2], from: u64| {
+            let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
+            for (at_s, (leads, bytes)) in [0, 10].into_iter().zip(leadership.into_iter().zip(bytes)) {
                 let (is_leader, received_bytes) = (Some(leads), bytes.to_vec());
                 let metrics = EtcdMetrics { is_leader, received_bytes, ..EtcdMetrics::default() };
-                see(&mut windows, at_s, ProbeKind::EtcdMetrics, Facts::EtcdMetrics(metrics.into()));
+                feed(&mut windows, at_s, ProbeKind::EtcdMetrics, ProbeData::EtcdMetrics(metrics.into()));
             }
             windows.etcd(&node).unwrap().received_from(from)
         };
@@ -511,10 +544,10 @@ mod tests {
     }
 
     #[test]
-    fn another_process_starts_again_by_its_count_or_by_its_start() {
+    fn counter_reset_or_new_start_time_resets_window() {
         let node = "cp1".to_owned();
         for (count, start_s) in [(5.0, 1.0), (30.0, 9.0)] {
-            let mut windows = Windows::default();
+            let mut windows = SampleWindows::default();
             scrape(&mut windows, 0, 10.0, 1.0);
             scrape(&mut windows, 10, 20.0, 1.0);
             scrape(&mut windows, 20, count, start_s);
@@ -525,49 +558,49 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_that_falls_is_no_boot_while_the_kernel_names_the_same_start() {
-        let (mut windows, node) = (Windows::default(), "cp1".to_owned());
+    fn counter_reset_with_same_boot_time_is_not_a_boot() {
+        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
         for (at_s, steal_s, boot_time_s, boots) in [(0, 90.0, 500, 0), (10, 50.0, 500, 0), (20, 1.0, 900, 1)] {
             let cpu = CpuTimes { steal_s, ..CpuTimes::default() };
             let machine = TalosMachine { cpu, boot_time_s, ..TalosMachine::default() };
-            see(&mut windows, at_s, ProbeKind::TalosMachine, Facts::TalosMachine(machine.into()));
-            assert_eq!((windows.steal_percent(&node), windows.boots_since(&node, Tick(0))), (None, boots));
+            feed(&mut windows, at_s, ProbeKind::TalosMachine, ProbeData::TalosMachine(machine.into()));
+            assert_eq!((windows.steal_percent(&node), windows.boots_since(&node, MonotonicTime(0))), (None, boots));
         }
     }
 
     #[test]
-    fn steal_is_a_share_of_the_time_that_passed_and_a_start_is_counted() {
-        let (mut windows, node) = (Windows::default(), "cp1".to_owned());
-        sample(&mut windows, 0, 100.0, 50.0);
+    fn computes_steal_share_and_counts_boots() {
+        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
+        sample_cpu(&mut windows, 0, 100.0, 50.0);
         assert_eq!(windows.steal_percent(&node), None);
-        sample(&mut windows, 10, 106.0, 54.0);
+        sample_cpu(&mut windows, 10, 106.0, 54.0);
         assert_eq!(windows.steal_percent(&node), Some(40.0));
-        sample(&mut windows, 20, 1.0, 0.0);
-        assert_eq!((windows.steal_percent(&node), windows.boots_since(&node, Tick(0))), (None, 1));
+        sample_cpu(&mut windows, 20, 1.0, 0.0);
+        assert_eq!((windows.steal_percent(&node), windows.boots_since(&node, MonotonicTime(0))), (None, 1));
     }
 
     #[test]
     fn steal_is_counted_over_half_a_minute() {
-        let (mut windows, node) = (Windows::default(), "cp1".to_owned());
+        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
         for at_s in 0..=12_u32 {
             let steal_s = f64::from(at_s.saturating_sub(6)) * 5.0;
-            sample(&mut windows, u64::from(at_s) * 5, f64::from(at_s) * 5.0 - steal_s, steal_s);
+            sample_cpu(&mut windows, u64::from(at_s) * 5, f64::from(at_s) * 5.0 - steal_s, steal_s);
         }
         assert_eq!(windows.steal_percent(&node), Some(100.0), "what was before the last 30 s is over");
     }
 
     #[test]
-    fn memory_is_bounded_whatever_comes() {
-        let (mut windows, node) = (Windows::default(), "cp1".to_owned());
+    fn memory_is_bounded_for_any_input() {
+        let (mut windows, node) = (SampleWindows::default(), "cp1".to_owned());
         for at_ms in 0..1_000 {
             scrape(&mut windows, 0, f64::from(at_ms), 1.0);
-            sample(&mut windows, 0, f64::from(1_000 - at_ms), 0.0);
+            sample_cpu(&mut windows, 0, f64::from(1_000 - at_ms), 0.0);
             let (name, id) = (APISERVER.to_owned(), at_ms.to_string());
-            let container = Container { name, id, running: true, ..Container::default() };
-            see(&mut windows, 0, ProbeKind::TalosContainers, Facts::TalosContainers(vec![container]));
+            let container = PodContainer { name, id, running: true, ..PodContainer::default() };
+            feed(&mut windows, 0, ProbeKind::TalosContainers, ProbeData::TalosContainers(vec![container]));
         }
-        assert!(windows.etcd.values().all(|samples| samples.0.len() <= SAMPLES_MAX));
-        assert!(windows.boots_since(&node, Tick(0)) <= EVENTS_MAX);
-        assert_eq!(windows.starts_since(&node, APISERVER, Tick(0)).count(), EVENTS_MAX);
+        assert!(windows.etcd.values().all(|samples| samples.0.len() <= MAX_SAMPLES));
+        assert!(windows.boots_since(&node, MonotonicTime(0)) <= MAX_EVENTS);
+        assert_eq!(windows.starts_since(&node, APISERVER, MonotonicTime(0)).count(), MAX_EVENTS);
     }
 }

@@ -1,7 +1,7 @@
 //! The row of a change that somebody made in a cluster. An older program reads it as an unknown kind, and shows its
 //! `text`.
 
-use defib_engine::observation::{self, Sort};
+use defib_engine::observation::{self, ChangeKind};
 use defib_engine::time::UnixMs;
 use serde::{Deserialize, Serialize};
 
@@ -21,9 +21,9 @@ pub struct Changed {
     pub text: String,
 }
 
-impl From<&observation::Changed> for Changed {
-    fn from(one: &observation::Changed) -> Changed {
-        let (sort, node, text) = (one.sort.name().to_owned(), one.node.clone(), one.text.clone());
+impl From<&observation::ClusterChange> for Changed {
+    fn from(one: &observation::ClusterChange) -> Changed {
+        let (sort, node, text) = (one.kind.name().to_owned(), one.node.clone(), one.text.clone());
         Changed { sort, node, earliest_ms: one.earliest.0, latest_ms: one.latest.0, text }
     }
 }
@@ -31,10 +31,10 @@ impl From<&observation::Changed> for Changed {
 impl Changed {
     /// The change as the engine had it; `None` if this program does not know its sort.
     #[must_use]
-    pub fn read(&self) -> Option<observation::Changed> {
-        let (sort, node, text) = (Sort::named(&self.sort)?, self.node.clone(), self.text.clone());
-        Some(observation::Changed {
-            sort,
+    pub fn read(&self) -> Option<observation::ClusterChange> {
+        let (sort, node, text) = (ChangeKind::from_name(&self.sort)?, self.node.clone(), self.text.clone());
+        Some(observation::ClusterChange {
+            kind: sort,
             node,
             earliest: UnixMs(self.earliest_ms),
             latest: UnixMs(self.latest_ms),

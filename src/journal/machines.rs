@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use defib_engine::observation::NodeName;
-use defib_engine::status::Figures;
+use defib_engine::status::NodeMetrics;
 
 use super::body::{Body, Change, Finding};
 
 /// By node: its virtual machine's number, the one beside it that uses the most CPU time, and whether defib gave it
 /// priority.
-pub fn figures<'a>(rows: impl Iterator<Item = &'a Body>) -> BTreeMap<NodeName, Figures> {
-    let mut figures: BTreeMap<NodeName, Figures> = BTreeMap::new();
+pub fn figures<'a>(rows: impl Iterator<Item = &'a Body>) -> BTreeMap<NodeName, NodeMetrics> {
+    let mut figures: BTreeMap<NodeName, NodeMetrics> = BTreeMap::new();
     let mut patients: BTreeMap<&str, &NodeName> = BTreeMap::new();
     for row in rows {
         match row {
@@ -18,8 +18,8 @@ pub fn figures<'a>(rows: impl Iterator<Item = &'a Body>) -> BTreeMap<NodeName, F
                 if vm.is_some() || !values.is_empty() =>
             {
                 let one = figures.entry(scope.clone()).or_default();
-                (one.vm, one.neighbour) = (vm.or(one.vm), neighbour.or(one.neighbour));
-                one.values.extend(values.clone());
+                (one.vm_id, one.busiest_guest_id) = (vm.or(one.vm_id), neighbour.or(one.busiest_guest_id));
+                one.template_vars.extend(values.clone());
             }
             Body::Decision(run) => {
                 patients.insert(&run.run, &run.node);

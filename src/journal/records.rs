@@ -1,11 +1,11 @@
-//! Turns the engine's output into journal rows: each [`Record`] becomes one row, each intent becomes one row, and each
-//! outcome completes one.
+//! Turns the engine's output into journal rows: each [`JournalRecord`] becomes one row, each intent becomes one row,
+//! and each outcome completes one.
 
 use defib_base::clock::BootTime;
 use defib_engine::finding::FindingKey;
-use defib_engine::harm::{Harm, Loss};
-use defib_engine::record::{Batch, Intent, Order, Outcome as Ending, Record, StepId};
-use defib_engine::route::Route;
+use defib_engine::record::{JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent, StepOutcome as Ending};
+use defib_engine::regression::{Regression, RegressionKind};
+use defib_engine::route::ApiRoute;
 use defib_engine::time::UnixMs;
 
 use super::body::{self, Body, Change, Named};
@@ -13,11 +13,11 @@ use super::row::{Ended, IntentRow, NewRecord, Outcome, WriteBatch};
 
 /// The engine's batch as rows that are written in one transaction. `boot` is the machine's uptime now.
 #[must_use]
-pub fn rows(batch: &Batch, boot: Option<&BootTime>) -> WriteBatch {
+pub fn rows(batch: &JournalBatch, boot: Option<&BootTime>) -> WriteBatch {
     WriteBatch {
         intents: batch.intents.iter().map(|one| intent(one, boot)).collect(),
-        outcomes: batch.outcomes.iter().map(|(step, ending)| ended(step, ending, batch.at)).collect(),
-        records: batch.records.iter().map(|record| row(record, &batch.cluster, batch.at, boot)).collect(),
+        outcomes: batch.outcomes.iter().map(|(step, ending)| ended(step, ending, batch.timestamp)).collect(),
+        records: batch.records.iter().map(|record| row(record, &batch.cluster, batch.timestamp, boot)).collect(),
         ..WriteBatch::default()
     }
 }
@@ -35,7 +35,7 @@ pub fn ended(step: &StepId, ending: &Ending, at: UnixMs) -> Ended {
     Ended { step: step.0.clone(), outcome, detail: ending.detail().to_owned(), ended_at_ms: at.0 }
 }
 
-fn intent(intent: &Intent, boot: Option<&BootTime>) -> IntentRow {
+fn intent(intent: &StepIntent, boot: Option<&BootTime>) -> IntentRow {
     IntentRow {
         step: intent.step.0.clone(),
         run: intent.run.clone(),
@@ -45,7 +45,7 @@ fn intent(intent: &Intent, boot: Option<&BootTime>) -> IntentRow {
         action: intent.action.to_string(),
         node: intent.node.clone(),
         class: intent.class.to_string(),
-        reserved_at_ms: intent.at.0,
+        reserved_at_ms: intent.reserved_at.0,
         reserved_boot: boot.cloned(),
         outcome: None,
         detail: None,
@@ -61,14 +61,22 @@ pub fn life(body: Body, at: UnixMs) -> NewRecord {
 
 /// One record as a row. `boot` is the machine's uptime now; the age of a command is counted from it.
 #[must_use]
-pub fn row(record: &Record, cluster: &str, at: UnixMs, boot: Option<&BootTime>) -> NewRecord {
+pub fn row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&BootTime>) -> NewRecord {
     let body = match record {
-        Record::Finding { key, opened, passes, text, vm, neighbour, values } => {
+        JournalRecord::Finding {
+            key,
+            opened,
+            flapping: passes,
+            text,
+            vm_id: vm,
+            busiest_guest_id: neighbour,
+            template_vars: values,
+        } => {
             let (Named { finding, scope }, change, text) = (named(key), change(*opened), text.clone());
             let (passes, vm, neighbour) = (*passes, *vm, *neighbour);
             Body::Finding(body::Finding { finding, scope, change, passes, text, vm, neighbour, values: values.clone() })
         }
-        Record::Incident { incident, state, root, findings, text } => Body::Incident(body::Incident {
+        JournalRecord::Incident { incident, state, root, findings, text } => Body::Incident(body::Incident {
             incident: incident.clone(),
             state: state.to_string(),
             root: root.as_ref().map(|root| root.rule.to_owned()),
@@ -76,44 +84,53 @@ pub fn row(record: &Record, cluster: &str, at: UnixMs, boot: Option<&BootTime>) 
             findings: findings.iter().map(named).collect(),
             text: text.clone(),
         }),
-        Record::Hold { playbook, node, check, raised, text, lifts, elsewhere, lacks_permission } => {
-            Body::Hold(body::Hold {
-                playbook: playbook.clone(),
-                node: node.clone(),
-                check: (*check).to_owned(),
-                change: change(*raised),
-                text: text.clone(),
-                lifts: lifts.clone(),
-                elsewhere: *elsewhere,
-                lacks_permission: *lacks_permission,
-            })
-        }
-        Record::Announced { run, playbook, node, text } => Body::Announced(body::Announced {
+        JournalRecord::Blocker {
+            playbook,
+            node,
+            check,
+            raised,
+            text,
+            unblock_condition: lifts,
+            not_applicable: elsewhere,
+            lacks_permission,
+        } => Body::Hold(body::Hold {
+            playbook: playbook.clone(),
+            node: node.clone(),
+            check: (*check).to_owned(),
+            change: change(*raised),
+            text: text.clone(),
+            lifts: lifts.clone(),
+            elsewhere: *elsewhere,
+            lacks_permission: *lacks_permission,
+        }),
+        JournalRecord::Announced { run, playbook, node, text } => Body::Announced(body::Announced {
             run: run.clone(),
             playbook: playbook.clone(),
             node: node.clone(),
             text: text.clone(),
         }),
-        Record::Decision { run, incident, playbook, node, by, passed, unproven } => Body::Decision(body::Decision {
-            run: run.clone(),
-            incident: incident.clone(),
-            playbook: playbook.clone(),
-            node: node.clone(),
-            by: by.clone(),
-            unproven: *unproven,
-            passed: passed
-                .iter()
-                .map(|(check, text)| body::Passed { check: (*check).to_owned(), text: text.clone() })
-                .collect(),
-        }),
-        Record::Outcome { run, step, action, outcome } => Body::Outcome(body::Acted {
+        JournalRecord::Decision { run, incident, playbook, node, operator: by, passed_checks: passed, unproven } => {
+            Body::Decision(body::Decision {
+                run: run.clone(),
+                incident: incident.clone(),
+                playbook: playbook.clone(),
+                node: node.clone(),
+                by: by.clone(),
+                unproven: *unproven,
+                passed: passed
+                    .iter()
+                    .map(|(check, text)| body::Passed { check: (*check).to_owned(), text: text.clone() })
+                    .collect(),
+            })
+        }
+        JournalRecord::Outcome { run, step, action, outcome } => Body::Outcome(body::Acted {
             run: run.clone(),
             step: step.0.clone(),
             action: action.clone(),
             outcome: outcome.name().to_owned(),
             text: outcome.detail().to_owned(),
         }),
-        Record::Run { run, state, text, left } => Body::Run(body::Run {
+        JournalRecord::Run { run, state, text, unresolved: left } => Body::Run(body::Run {
             run: run.clone(),
             state: state.to_string(),
             text: text.clone(),
@@ -123,15 +140,15 @@ pub fn row(record: &Record, cluster: &str, at: UnixMs, boot: Option<&BootTime>) 
                 findings: left.findings.iter().map(named).collect(),
             }),
         }),
-        Record::Changed(one) => Body::Changed(one.into()),
-        Record::Harm(one) => Body::Harm(harm(one, cluster)),
-        Record::Command { by, order } => Body::Command(command(by, order, boot)),
-        Record::Route { route, text } => Body::Route(way(route, text)),
+        JournalRecord::Changed(one) => Body::Changed(one.into()),
+        JournalRecord::Harm(one) => Body::Harm(harm(one, cluster)),
+        JournalRecord::Command { operator: by, command: order } => Body::Command(command(by, order, boot)),
+        JournalRecord::Route { route, text } => Body::Route(way(route, text)),
     };
     NewRecord { at_ms: at.0, cluster: cluster.to_owned(), body }
 }
 
-fn way(route: &Route, text: &str) -> body::Route {
+fn way(route: &ApiRoute, text: &str) -> body::Route {
     let direct_since_ms = route.direct_since.map(|since| since.0);
     body::Route { direct: route.direct, direct_since_ms, ready: route.ready.clone(), text: text.to_owned() }
 }
@@ -144,10 +161,10 @@ fn named(key: &FindingKey) -> Named {
     Named { finding: key.rule.to_owned(), scope: key.subject.to_string() }
 }
 
-fn harm(harm: &Harm, cluster: &str) -> body::Harm {
+fn harm(harm: &Regression, cluster: &str) -> body::Harm {
     let (lost, before, left) = match harm.loss {
-        Loss::Voters { before, left } => ("voters", Some(before), Some(left)),
-        Loss::Service => ("service", None, None),
+        RegressionKind::Voters { before, remaining: left } => ("voters", Some(before), Some(left)),
+        RegressionKind::ApiAvailability => ("service", None, None),
     };
     body::Harm {
         run: harm.run.clone(),
@@ -157,11 +174,11 @@ fn harm(harm: &Harm, cluster: &str) -> body::Harm {
         before,
         left,
         text: harm.loss.to_string(),
-        acknowledged_by: harm.acknowledged_by(cluster),
+        acknowledged_by: harm.ack_command(cluster),
     }
 }
 
-fn command(by: &str, order: &Order, boot: Option<&BootTime>) -> body::Command {
+fn command(by: &str, order: &RecordedCommand, boot: Option<&BootTime>) -> body::Command {
     let asked = body::Command {
         by: by.to_owned(),
         boot: boot.map(|boot| boot.id.clone()),
@@ -169,28 +186,30 @@ fn command(by: &str, order: &Order, boot: Option<&BootTime>) -> body::Command {
         ..body::Command::default()
     };
     match order {
-        Order::Pause { reason, until, all } => body::Command {
+        RecordedCommand::Pause { reason, until, all_clusters: all } => body::Command {
             command: body::Order::Pause,
             reason: Some(reason.clone()),
             until_ms: Some(until.0),
             all: Some(*all),
             ..asked
         },
-        Order::Resume => body::Command { command: body::Order::Resume, ..asked },
-        Order::Ack { playbook, node } => body::Command {
+        RecordedCommand::Resume => body::Command { command: body::Order::Resume, ..asked },
+        RecordedCommand::Ack { playbook, node } => body::Command {
             command: body::Order::Ack,
             playbook: Some(playbook.clone()),
             node: Some(node.clone()),
             ..asked
         },
-        Order::Recover { run, playbook, node, waive_for, pass_limits } => body::Command {
-            command: body::Order::Recover,
-            run: Some(run.clone()),
-            playbook: Some(playbook.clone()),
-            node: Some(node.clone()),
-            waive_for: Some(*waive_for),
-            pass_limits: Some(*pass_limits),
-            ..asked
-        },
+        RecordedCommand::Recover { run, playbook, node, skip_wait: waive_for, ignore_limits: pass_limits } => {
+            body::Command {
+                command: body::Order::Recover,
+                run: Some(run.clone()),
+                playbook: Some(playbook.clone()),
+                node: Some(node.clone()),
+                waive_for: Some(*waive_for),
+                pass_limits: Some(*pass_limits),
+                ..asked
+            }
+        }
     }
 }

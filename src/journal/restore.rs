@@ -11,13 +11,15 @@ use defib_base::clock::BootTime;
 use defib_engine::action::{Action, ActionClass, RestartableService};
 use defib_engine::diagnosis;
 use defib_engine::finding::FindingKey;
-use defib_engine::harm::{Harm, Loss};
-use defib_engine::ledger::{self, Ack, Effect, Kept, LONGEST_WINDOW, Reservation, Unheard};
+use defib_engine::ledger::{
+    self, LONGEST_WINDOW, PlaybookAck, Reservation, RunEffect, TimestampedRow, UnconfirmedRestart,
+};
 use defib_engine::observation::ClusterId;
-use defib_engine::pause::{Pause, PauseKind};
-use defib_engine::record::{Batch, Intent, Left, Outcome as Ending, Record};
-use defib_engine::route::Route;
-use defib_engine::saved::{OpenIncident, Saved};
+use defib_engine::pause::{ClusterPause, PauseKind};
+use defib_engine::record::{JournalBatch, JournalRecord, StepIntent, StepOutcome as Ending, UnresolvedFindings};
+use defib_engine::regression::{Regression, RegressionKind};
+use defib_engine::route::ApiRoute;
+use defib_engine::saved::{OpenIncident, SavedState};
 use defib_engine::time::UnixMs;
 
 use super::body::{self, Body, Change, Named, Order};
@@ -28,7 +30,7 @@ use super::{heirs, records};
 /// What the engine must know about earlier processes: every reservation that may count against a limit, the numbers
 /// that are in use, and the commands that may be in force. `boot` is the machine's uptime now.
 #[must_use]
-pub fn saved(opened: &Opened, boot: Option<&BootTime>) -> Saved {
+pub fn saved(opened: &Opened, boot: Option<&BootTime>) -> SavedState {
     let Opened { memory, at, .. } = opened;
     // Without an uptime, a reservation's age comes from the wall clock. It is compared with the newest reservation,
     // too, so that a clock that is ahead does not hide any.
@@ -37,7 +39,7 @@ pub fn saved(opened: &Opened, boot: Option<&BootTime>) -> Saved {
     let counts = |intent: &&IntentRow| {
         let age = age(intent.reserved_boot.as_ref(), boot);
         let young = age.map_or(UnixMs(intent.reserved_at_ms) >= oldest, |age| age <= LONGEST_WINDOW);
-        intent.class != "harmless" && (young || ledger::lasts(&intent.action))
+        intent.class != "harmless" && (young || ledger::is_permanent(&intent.action))
     };
     let spent = memory.intents.iter().filter(counts);
     let reservation = |intent: &IntentRow| Reservation {
@@ -46,23 +48,25 @@ pub fn saved(opened: &Opened, boot: Option<&BootTime>) -> Saved {
         playbook: intent.playbook.clone(),
         run: intent.run.clone(),
         // An unknown class counts as the most severe one.
-        class: ActionClass::named(&intent.class).unwrap_or(ActionClass::Disruptive),
+        class: ActionClass::from_name(&intent.class).unwrap_or(ActionClass::Disruptive),
         at: UnixMs(intent.reserved_at_ms),
         age: age(intent.reserved_boot.as_ref(), boot),
-        ended: match memory.ended_runs.contains(&(intent.cluster.clone(), intent.run.clone())) {
-            true => Effect::Ended,
-            false => Effect::Unverified,
+        effect: match memory.ended_runs.contains(&(intent.cluster.clone(), intent.run.clone())) {
+            true => RunEffect::Ended,
+            false => RunEffect::Unverified,
         },
         action: intent.action.clone(),
-        unheard: matches!(intent.outcome, None | Some(Outcome::Unknown)).then(|| restarts(&intent.action)).flatten(),
+        unconfirmed_restart: matches!(intent.outcome, None | Some(Outcome::Unknown))
+            .then(|| restarts(&intent.action))
+            .flatten(),
         changed_nothing: matches!(intent.outcome, Some(Outcome::Failed | Outcome::Refused | Outcome::Withdrawn)),
     };
-    let mut saved = Saved {
+    let mut saved = SavedState {
         reservations: spent.map(reservation).collect(),
         last_incident: memory.last_incident.clone(),
         last_run: memory.last_run.clone(),
         routes: memory.routes.iter().map(|(cluster, one)| (cluster.clone(), route(one))).collect(),
-        ..Saved::default()
+        ..SavedState::default()
     };
     for record in &memory.story {
         apply_record(&mut saved, record, boot);
@@ -72,34 +76,34 @@ pub fn saved(opened: &Opened, boot: Option<&BootTime>) -> Saved {
 
 /// An intent as a reservation with this age.
 #[must_use]
-pub fn reserved(intent: &Intent, age: Option<Duration>) -> Reservation {
+pub fn reserved(intent: &StepIntent, age: Option<Duration>) -> Reservation {
     Reservation {
         cluster: intent.cluster.clone(),
         node: intent.node.clone(),
         playbook: intent.playbook.clone(),
         run: intent.run.clone(),
         class: intent.class,
-        at: intent.at,
+        at: intent.reserved_at,
         age,
-        ended: Effect::Unverified,
+        effect: RunEffect::Unverified,
         action: intent.action.to_string(),
-        unheard: Unheard::of(&intent.action),
+        unconfirmed_restart: UnconfirmedRestart::from_action(&intent.action),
         changed_nothing: false,
     }
 }
 
 /// The service that an action restarts, from the words of its row.
-fn restarts(action: &str) -> Option<Unheard> {
+fn restarts(action: &str) -> Option<UnconfirmedRestart> {
     let service = RestartableService::ALL.into_iter().find(|service| {
         let restart = Action::RestartService { service: *service, deadline: Duration::ZERO };
         restart.to_string() == action
     })?;
-    Some(Unheard { service, awaited: false, paused: false })
+    Some(UnconfirmedRestart { service, awaited: false, paused: false })
 }
 
 /// Applies a written batch, so that `saved` is what a start right now would read. `after` is the time since `saved` was
 /// last updated.
-pub fn apply_batch(saved: &mut Saved, batch: &Batch, after: Duration) {
+pub fn apply_batch(saved: &mut SavedState, batch: &JournalBatch, after: Duration) {
     age_by(saved, after);
     let number = |id: &str| id.split_once('-').and_then(|(_, number)| number.parse::<u64>().ok());
     let cluster = &batch.cluster;
@@ -109,8 +113,10 @@ pub fn apply_batch(saved: &mut Saved, batch: &Batch, after: Duration) {
     };
     for record in &batch.records {
         match record {
-            Record::Incident { incident, .. } => used(&mut saved.last_incident, incident),
-            Record::Announced { run, .. } | Record::Decision { run, .. } | Record::Run { run, .. } => {
+            JournalRecord::Incident { incident, .. } => used(&mut saved.last_incident, incident),
+            JournalRecord::Announced { run, .. }
+            | JournalRecord::Decision { run, .. }
+            | JournalRecord::Run { run, .. } => {
                 used(&mut saved.last_run, run);
             }
             _ => {}
@@ -121,37 +127,39 @@ pub fn apply_batch(saved: &mut Saved, batch: &Batch, after: Duration) {
         saved.reservations.push(reserved(intent, Some(Duration::ZERO)));
     }
     apply_outcomes(saved, batch);
-    saved.reservations.retain(|one| one.age.is_none_or(|age| age <= LONGEST_WINDOW) || ledger::lasts(&one.action));
+    saved
+        .reservations
+        .retain(|one| one.age.is_none_or(|age| age <= LONGEST_WINDOW) || ledger::is_permanent(&one.action));
     // The record was written just now, so its age is zero. The boot's name does not matter.
     let boot = BootTime { id: String::new(), uptime: Duration::ZERO };
     for record in &batch.records {
-        apply_record(saved, &records::row(record, cluster, batch.at, Some(&boot)), Some(&boot));
-        if let Record::Route { route, .. } = record {
+        apply_record(saved, &records::row(record, cluster, batch.timestamp, Some(&boot)), Some(&boot));
+        if let JournalRecord::Route { route, .. } = record {
             saved.routes.insert(cluster.clone(), route.clone());
         }
     }
 }
 
 /// Applies the outcomes of steps. After a known outcome, a restart is no longer half done.
-pub fn apply_outcomes(saved: &mut Saved, batch: &Batch) {
+pub fn apply_outcomes(saved: &mut SavedState, batch: &JournalBatch) {
     for (step, ending) in batch.outcomes.iter().filter(|(_, ending)| !matches!(ending, Ending::Unknown(_))) {
         let run = step.0.rsplit('/').nth(1);
         let own = |one: &&mut Reservation| one.cluster == batch.cluster && run == Some(&*one.run);
         for one in saved.reservations.iter_mut().filter(own) {
-            (one.unheard, one.changed_nothing) = (None, ending.changed_nothing());
+            (one.unconfirmed_restart, one.changed_nothing) = (None, ending.changed_nothing());
         }
     }
 }
 
 /// Applies one row, in the journal's order: which incidents are open, how runs ended, which findings they left open,
 /// and the commands of people. `now` is the machine's uptime now.
-pub fn apply_record(saved: &mut Saved, record: &NewRecord, now: Option<&BootTime>) {
+pub fn apply_record(saved: &mut SavedState, record: &NewRecord, now: Option<&BootTime>) {
     let cluster = &record.cluster;
     match &record.body {
         Body::Incident(incident) => apply_incident(saved, cluster, incident),
         Body::Run(run) => apply_run(saved, cluster, run),
         Body::Finding(finding) if finding.change == Change::Cleared => {
-            let (gone, all) = (key(&finding.finding, &finding.scope), saved.left.get_mut(cluster));
+            let (gone, all) = (key(&finding.finding, &finding.scope), saved.unresolved.get_mut(cluster));
             let (Some(gone), Some(all)) = (gone, all) else { return };
             for one in all.iter_mut() {
                 one.findings.remove(&gone);
@@ -165,7 +173,7 @@ pub fn apply_record(saved: &mut Saved, record: &NewRecord, now: Option<&BootTime
     }
 }
 
-fn apply_incident(saved: &mut Saved, cluster: &str, incident: &body::Incident) {
+fn apply_incident(saved: &mut SavedState, cluster: &str, incident: &body::Incident) {
     let id = &incident.incident;
     if id.is_empty() {
         return;
@@ -187,49 +195,49 @@ fn apply_incident(saved: &mut Saved, cluster: &str, incident: &body::Incident) {
     }
 }
 
-fn apply_run(saved: &mut Saved, cluster: &str, run: &body::Run) {
+fn apply_run(saved: &mut SavedState, cluster: &str, run: &body::Run) {
     let own = |one: &&mut Reservation| one.cluster == cluster && one.run == run.run;
     for one in saved.reservations.iter_mut().filter(own) {
-        one.ended = run.end().map_or(Effect::Ended, |end| Effect::of(end, run.left.is_some()));
+        one.effect = run.end().map_or(RunEffect::Ended, |end| RunEffect::from_run_end(end, run.left.is_some()));
     }
     let Some(body::Left { playbook, node, findings }) = &run.left else { return };
     if playbook.is_empty() || node.is_empty() {
         return;
     }
-    let all = saved.left.entry(cluster.to_owned()).or_default();
+    let all = saved.unresolved.entry(cluster.to_owned()).or_default();
     all.retain(|one| one.playbook != *playbook || one.node != *node);
-    all.push(Left { playbook: playbook.clone(), node: node.clone(), findings: keys(findings) });
+    all.push(UnresolvedFindings { playbook: playbook.clone(), node: node.clone(), findings: keys(findings) });
 }
 
-fn apply_command(saved: &mut Saved, cluster: &str, at: UnixMs, command: &body::Command, now: Option<&BootTime>) {
+fn apply_command(saved: &mut SavedState, cluster: &str, at: UnixMs, command: &body::Command, now: Option<&BootTime>) {
     let age = age(command.asked_at().as_ref(), now);
     match (&command.command, &command.playbook, &command.node) {
         (Order::Pause, ..) => {
             let until = command.until_ms.map(UnixMs);
             let (by, reason) = (command.by.clone(), command.reason.clone().unwrap_or_default());
             let (kind, holds) = (PauseKind::Command, ActionClass::Harmless);
-            let what = Pause { kind, by, reason, since: at, until, holds };
-            let pause = Kept { what, at, age };
+            let what = ClusterPause { kind, by, reason, since: at, until, blocks_from: holds };
+            let pause = TimestampedRow { value: what, at, age };
             if command.all != Some(false) {
-                saved.paused_with_all.insert(cluster.to_owned(), pause.clone());
+                saved.global_pauses.insert(cluster.to_owned(), pause.clone());
             }
             saved.pauses.insert(cluster.to_owned(), pause);
             let since = saved.reservations.iter_mut().filter(|one| one.cluster == cluster && one.at <= at);
-            since.filter_map(|one| one.unheard.as_mut()).for_each(|restart| restart.paused = true);
+            since.filter_map(|one| one.unconfirmed_restart.as_mut()).for_each(|restart| restart.paused = true);
         }
         (Order::Resume, ..) => {
             saved.pauses.remove(cluster);
-            saved.paused_with_all.remove(cluster);
+            saved.global_pauses.remove(cluster);
         }
         (Order::Ack, Some(playbook), Some(node)) => {
-            let what = Ack { cluster: cluster.to_owned(), playbook: playbook.clone(), node: node.clone() };
-            saved.acks.retain(|ack| ack.what != what);
-            saved.acks.push(Kept { what, at, age });
+            let what = PlaybookAck { cluster: cluster.to_owned(), playbook: playbook.clone(), node: node.clone() };
+            saved.acks.retain(|ack| ack.value != what);
+            saved.acks.push(TimestampedRow { value: what, at, age });
             if saved.harm.get(cluster).is_some_and(|harm| harm.playbook == *playbook && harm.node == *node) {
                 saved.harm.remove(cluster);
             }
-            let Some(all) = saved.left.get_mut(cluster) else { return };
-            let own = |one: &&Left| one.playbook == *playbook && one.node == *node;
+            let Some(all) = saved.unresolved.get_mut(cluster) else { return };
+            let own = |one: &&UnresolvedFindings| one.playbook == *playbook && one.node == *node;
             let seen: BTreeSet<FindingKey> = all.iter().filter(own).flat_map(|one| one.findings.clone()).collect();
             all.retain(|one| one.node != *node || one.findings.is_disjoint(&seen));
         }
@@ -238,13 +246,13 @@ fn apply_command(saved: &mut Saved, cluster: &str, at: UnixMs, command: &body::C
 }
 
 /// Makes everything in `saved` older.
-pub fn age_by(saved: &mut Saved, by: Duration) {
+pub fn age_by(saved: &mut SavedState, by: Duration) {
     ages(saved).filter_map(|(age, _)| age.as_mut()).for_each(|age| *age += by);
 }
 
 /// The age of everything in `saved`, each with its time by the wall clock.
-pub fn ages(saved: &mut Saved) -> impl Iterator<Item = (&mut Option<Duration>, UnixMs)> {
-    let pauses = saved.pauses.values_mut().chain(saved.paused_with_all.values_mut());
+pub fn ages(saved: &mut SavedState) -> impl Iterator<Item = (&mut Option<Duration>, UnixMs)> {
+    let pauses = saved.pauses.values_mut().chain(saved.global_pauses.values_mut());
     let ages = saved.reservations.iter_mut().map(|one| (&mut one.age, one.at));
     let ages = ages.chain(pauses.map(|one| (&mut one.age, one.at)));
     ages.chain(saved.acks.iter_mut().map(|one| (&mut one.age, one.at)))
@@ -257,7 +265,7 @@ fn age(then: Option<&BootTime>, now: Option<&BootTime>) -> Option<Duration> {
 /// A finding from its words in a row; `None` if this program does not know it.
 #[must_use]
 pub fn key(finding: &str, scope: &str) -> Option<FindingKey> {
-    Some(diagnosis::rule(finding)?.about(&scope.to_owned()))
+    Some(diagnosis::find_rule(finding)?.finding_key(&scope.to_owned()))
 }
 
 /// The findings of a list that this program knows.
@@ -266,18 +274,18 @@ fn keys(list: &[Named]) -> BTreeSet<FindingKey> {
 }
 
 /// A harm from its words in a row. An unknown kind of loss counts as a loss.
-fn harm(harm: &body::Harm) -> Option<Harm> {
+fn harm(harm: &body::Harm) -> Option<Regression> {
     let body::Harm { run, playbook, node, .. } = harm;
     let loss = match (harm.before, harm.left) {
-        (Some(before), Some(left)) => Loss::Voters { before, left },
-        _ => Loss::Service,
+        (Some(before), Some(left)) => RegressionKind::Voters { before, remaining: left },
+        _ => RegressionKind::ApiAvailability,
     };
     let whole = [run, playbook, node].iter().all(|word| !word.is_empty());
-    whole.then(|| Harm { run: run.clone(), playbook: playbook.clone(), node: node.clone(), loss })
+    whole.then(|| Regression { run: run.clone(), playbook: playbook.clone(), node: node.clone(), loss })
 }
 
-fn route(route: &body::Route) -> Route {
-    Route {
+fn route(route: &body::Route) -> ApiRoute {
+    ApiRoute {
         direct: route.direct,
         direct_since: route.direct_since_ms.map(UnixMs),
         ready: route.ready.clone(),

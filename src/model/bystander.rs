@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use defib_engine::observation::NodeName;
-use defib_engine::time::Human;
+use defib_engine::time::HumanDuration;
 
 use super::Model;
 
@@ -33,7 +33,7 @@ impl fmt::Display for Seen {
             Seen::Service(Some(holder)) => write!(f, "service is back: {holder} answers ready at the VIP"),
             Seen::Service(None) => f.write_str("service is lost: nobody answers ready at the VIP"),
             Seen::Waits(node, wait) => {
-                write!(f, "{node}'s kubelet waits {} before it starts its API server again", Human(*wait))
+                write!(f, "{node}'s kubelet waits {} before it starts its API server again", HumanDuration(*wait))
             }
         }
     }
@@ -74,7 +74,7 @@ impl Bystander {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::time::Tick;
+    use defib_engine::time::MonotonicTime;
 
     use super::super::fault::{Fault, Kind};
     use super::super::vip::Way;
@@ -83,12 +83,12 @@ mod tests {
     #[test]
     fn it_says_what_changed_and_nothing_twice() {
         let (mut model, mut bystander) = (Model::well(3, Way::KubeVip, 1), Bystander::default());
-        model.advance(Tick(20_000));
+        model.advance(MonotonicTime(20_000));
         assert!(bystander.look(&model).is_empty() && bystander.look(&model).is_empty());
         for number in 1..=2 {
             model.inflict(&Fault { kind: Kind::HangEtcd, node: format!("cp{number}") });
         }
-        model.advance(Tick(21_000));
+        model.advance(MonotonicTime(21_000));
         let said = bystander.look(&model);
         assert_eq!(said, [Seen::Quorum(None), Seen::Service(None)]);
         assert!(bystander.look(&model).is_empty());

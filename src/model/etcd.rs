@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use defib_engine::observation::NodeName;
-use defib_engine::record::Outcome;
-use defib_engine::time::Tick;
+use defib_engine::record::StepOutcome;
+use defib_engine::time::MonotonicTime;
 
 use super::lottery::Lottery;
 use super::node::Node;
@@ -28,8 +28,8 @@ pub struct Etcd {
     pub unheard: BTreeSet<NodeName>,
     /// The members that reach each other and form a majority.
     pub majority: BTreeSet<NodeName>,
-    election_ends: Option<Tick>,
-    next_flap: Tick,
+    election_ends: Option<MonotonicTime>,
+    next_flap: MonotonicTime,
 }
 
 impl Etcd {
@@ -44,7 +44,7 @@ impl Etcd {
             unheard: BTreeSet::new(),
             majority: BTreeSet::new(),
             election_ends: None,
-            next_flap: Tick(0),
+            next_flap: MonotonicTime(0),
         }
     }
 
@@ -55,15 +55,15 @@ impl Etcd {
     }
 
     /// Moves the leadership from one member to another.
-    pub fn hand_over(&mut self, from: &NodeName, to: Option<&NodeName>) -> (Duration, Outcome) {
+    pub fn hand_over(&mut self, from: &NodeName, to: Option<&NodeName>) -> (Duration, StepOutcome) {
         match to {
             Some(to) if self.leader.as_ref() == Some(from) && self.serves(to) => {
                 self.leader = Some(to.clone());
                 self.term += 1;
                 self.elections += 1;
-                (Duration::from_millis(50), Outcome::Done(format!("{to} leads")))
+                (Duration::from_millis(50), StepOutcome::Done(format!("{to} leads")))
             }
-            _ => (Duration::from_millis(5), Outcome::Failed(format!("{from} no longer leads"))),
+            _ => (Duration::from_millis(5), StepOutcome::Failed(format!("{from} no longer leads"))),
         }
     }
 
@@ -73,7 +73,7 @@ impl Etcd {
         nodes: &BTreeMap<NodeName, Node>,
         cut: &BTreeSet<(NodeName, NodeName)>,
         lottery: &mut Lottery,
-        now: Tick,
+        now: MonotonicTime,
     ) {
         // A member that misses every heartbeat cannot lead or follow.
         let lives =

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use defib_engine::observation::NodeName;
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 
 use super::Model;
 use super::hypervisor::{Beneath, OfHost};
@@ -394,7 +394,7 @@ impl Model {
 }
 
 /// Starts or ends a fault of a node's processes.
-fn turn_node(node: &mut Node, kind: Kind, ill: bool, now: Tick) {
+fn turn_node(node: &mut Node, kind: Kind, ill: bool, now: MonotonicTime) {
     let running = Process::Running(now);
     match kind {
         Kind::KillEtcd if ill => node.kill_etcd(now),
@@ -446,7 +446,7 @@ fn turn_node(node: &mut Node, kind: Kind, ill: bool, now: Tick) {
 }
 
 /// Starts or ends a fault of the whole machine, or of what it reports.
-fn turn_machine(node: &mut Node, kind: Kind, ill: bool, now: Tick) {
+fn turn_machine(node: &mut Node, kind: Kind, ill: bool, now: MonotonicTime) {
     let running = Process::Running(now);
     match kind {
         Kind::FreezeMachine if ill && node.machine == Machine::Up => node.machine = Machine::Frozen,
@@ -514,13 +514,13 @@ mod tests {
         for way in [Way::KubeVip, Way::Talos] {
             for (kind, name) in Kind::all() {
                 let mut model = Model::well(3, way, 3).on_hypervisor(1);
-                model.advance(Tick(20_000));
+                model.advance(MonotonicTime(20_000));
                 let fault = Fault { kind, node: "cp1".to_owned() };
                 model.inflict(&fault);
-                model.advance(Tick(80_000));
+                model.advance(MonotonicTime(80_000));
                 model.mend(&fault);
                 let well = (80..900).any(|second| {
-                    model.advance(Tick(second * 1_000));
+                    model.advance(MonotonicTime(second * 1_000));
                     model.is_well()
                 });
                 assert!(well, "{name} with {way:?}: {model:?}");

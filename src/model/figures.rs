@@ -1,9 +1,9 @@
 //! The figures that the model's etcd members and machines report, counted up as time passes.
 
 use defib_engine::observation::{
-    CpuTimes, EtcdMember, EtcdMembers, EtcdMetrics, Filesystem, Histogram, NodeName, TalosMachine,
+    CpuTimes, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage, HistogramSample, NodeName, TalosMachine,
 };
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 
 use super::node::Node;
 use super::world::BEGINS;
@@ -56,7 +56,7 @@ impl Model {
             peer_urls: vec![format!("https://{name}:2380")],
             client_urls: vec![format!("https://{name}:2379")],
         };
-        EtcdMembers { cluster_id: 1, members: self.nodes.iter().map(member).collect(), asked_at: None }
+        EtcdMembers { cluster_id: 1, members: self.nodes.iter().map(member).collect(), probed_address: None }
     }
 
     pub(super) fn metrics(&self, name: &NodeName, node: &Node) -> EtcdMetrics {
@@ -64,7 +64,7 @@ impl Model {
         // The bucket bounds of etcd: from 1 ms, doubling.
         let bounds = (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY]);
         let buckets = bounds.map(|bound| (bound, fast + if bound > 0.5 { slow } else { 0.0 })).collect();
-        let writes = Histogram { buckets, sum: fast * 0.001 + slow * 0.5, count: fast + slow };
+        let writes = HistogramSample { buckets, sum: fast * 0.001 + slow * 0.5, count: fast + slow };
         EtcdMetrics {
             fsync: writes.clone(),
             commit: writes,
@@ -77,7 +77,7 @@ impl Model {
             received_bytes: Vec::new(),
             proposals_failed: Some(0.0),
             slow_apply: Some(0.0),
-            peer_round_trip: Histogram::default(),
+            peer_round_trip: HistogramSample::default(),
             quota_bytes: Some(2.0e9),
             db_size_bytes: Some(if node.ills.no_space { 2.0e9 } else { 4.0e7 }),
             db_in_use_bytes: Some(if node.ills.no_space { 1.99e9 } else { 3.0e7 }),
@@ -88,7 +88,7 @@ impl Model {
 
     fn boot_time_s(&self, node: &Node) -> u64 {
         let begins_s = u64::try_from(BEGINS.0 / 1_000).unwrap_or(0);
-        if node.booted == Tick(0) { begins_s - UP_FOR_S } else { begins_s + node.booted.0 / 1_000 }
+        if node.booted == MonotonicTime(0) { begins_s - UP_FOR_S } else { begins_s + node.booted.0 / 1_000 }
     }
 
     pub(super) fn machine(&self, node: &Node) -> TalosMachine {
@@ -109,7 +109,7 @@ impl Model {
             processes_running: 1,
             processes_blocked: 0,
             disks: Vec::new(),
-            filesystems: vec![Filesystem {
+            filesystems: vec![FilesystemUsage {
                 mounted_on: "/var".to_owned(),
                 size_bytes: 100 * GIB,
                 available_bytes: 60 * GIB,

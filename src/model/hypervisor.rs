@@ -13,13 +13,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib_engine::action::{PRIORITY_UNITS, VmDeed};
+use defib_engine::action::{PRIORITY_CPU_UNITS, VmOperation};
 use defib_engine::observation::{
-    Facts, Failure, GuestUse, HostTask, HypervisorHost, NodeName, ProbeKind, Seen, Stage, StoppedBy, VirtualMachine,
-    VmState,
+    GuestUsage, HostTask, HypervisorHost, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
+    VirtualMachine, VmState, VmStopInitiator,
 };
-use defib_engine::record::Outcome;
-use defib_engine::time::Tick;
+use defib_engine::record::StepOutcome;
+use defib_engine::time::MonotonicTime;
 
 use super::Model;
 use super::node::{Machine, Node};
@@ -107,7 +107,7 @@ impl Hypervisor {
                 stopped_on_purpose: false,
                 from_inside: false,
                 lock: None,
-                cpu_units: PRIORITY_UNITS,
+                cpu_units: PRIORITY_CPU_UNITS,
                 pegged: false,
                 qemu_hung: false,
                 was_reset: false,
@@ -222,26 +222,28 @@ impl Model {
     }
 
     /// The answer of a node's hypervisor, and how long it takes.
-    pub(super) fn beneath(&self, name: &NodeName, kind: ProbeKind) -> (Duration, Seen) {
-        let silent = |stage, after: Duration| (after.min(kind.deadline()), Seen::Unhealthy(Failure::Timeout(stage)));
+    pub(super) fn beneath(&self, name: &NodeName, kind: ProbeKind) -> (Duration, ProbeOutcome) {
+        let silent = |stage, after: Duration| {
+            (after.min(kind.deadline()), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
+        };
         let known = self
             .hypervisor
             .as_ref()
             .and_then(|beneath| Some((beneath, beneath.guests.get(name)?, beneath.host(name)?, self.nodes.get(name)?)));
         match known {
-            None => silent(Stage::Connect, DIAL),
+            None => silent(TimeoutStage::Connect, DIAL),
             // Another host of the cluster answers, and says that this one does not.
             Some((beneath, _, host, _))
                 if host.down && kind == ProbeKind::HypervisorVm && beneath.hosts.values().any(|host| !host.down) =>
             {
-                let no_route = Failure::Status { code: 595, detail: "No route to host".to_owned() };
-                (PEER_GIVES_UP, Seen::Unhealthy(no_route))
+                let no_route = ProbeFailure::Status { code: 595, detail: "No route to host".to_owned() };
+                (PEER_GIVES_UP, ProbeOutcome::Unhealthy(no_route))
             }
-            Some((_, _, host, _)) if host.down => silent(Stage::Connect, DIAL),
-            Some((_, _, host, _)) if host.hung => silent(Stage::Response, kind.deadline()),
+            Some((_, _, host, _)) if host.down => silent(TimeoutStage::Connect, DIAL),
+            Some((_, _, host, _)) if host.hung => silent(TimeoutStage::Response, kind.deadline()),
             Some((beneath, guest, host, _)) if kind == ProbeKind::HypervisorHost => {
                 let facts = self.host_facts(beneath, &guest.host, host);
-                (Duration::ZERO, Seen::Healthy(Facts::HypervisorHost(Box::new(facts))))
+                (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(facts))))
             }
             Some((_, guest, host, node)) => {
                 let mut vm = virtual_machine(guest, node);
@@ -249,7 +251,7 @@ impl Model {
                     (vm.cpu_percent, vm.pressure_cpu_percent) = (None, None);
                 }
                 let after = if guest.qemu_hung { QMP_SILENT } else { Duration::ZERO };
-                (after, Seen::Healthy(Facts::HypervisorVm(Box::new(vm))))
+                (after, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))))
             }
         }
     }
@@ -264,7 +266,7 @@ impl Model {
         let running = u64::try_from(nodes.iter().filter(|node| node.machine != Machine::Off).count()).unwrap_or(0);
         let busy = host.busy || nodes.iter().any(|node| node.ills.lacks_cpu());
         let promised_bytes = OTHERS_BYTES + running * GUEST_BYTES;
-        let neighbour = |id: u64, cpus_used| GuestUse {
+        let neighbour = |id: u64, cpus_used| GuestUsage {
             id: 200 + id,
             name: format!("worker{id}"),
             cpus_used,
@@ -279,13 +281,13 @@ impl Model {
         HypervisorHost {
             cpu_percent: Some(if busy { 99.0 } else { 30.0 }),
             cpus: Some(THREADS),
-            cpus_promised: Some(OTHERS_THREADS + running * GUEST_THREADS + if busy { 4 * THREADS } else { 0 }),
+            cpus_allocated: Some(OTHERS_THREADS + running * GUEST_THREADS + if busy { 4 * THREADS } else { 0 }),
             memory_total_bytes: Some(MEMORY_BYTES),
             memory_used_bytes: Some(promised_bytes),
-            memory_promised_bytes: Some(promised_bytes),
+            memory_allocated_bytes: Some(promised_bytes),
             guests: if host.busy { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
             tasks: on().filter(|(_, guest)| guest.lock.is_some()).map(backup).collect(),
-            others: beneath
+            other_hosts: beneath
                 .hosts
                 .iter()
                 .filter(|(other, it)| **other != name && !it.down)
@@ -297,9 +299,9 @@ impl Model {
     }
 
     /// Carries out a command for a node's VM. Returns how long it takes, and its result.
-    pub(super) fn order_beneath(&mut self, name: &NodeName, deed: VmDeed) -> (Duration, Outcome) {
+    pub(super) fn order_beneath(&mut self, name: &NodeName, deed: VmOperation) -> (Duration, StepOutcome) {
         let now = self.now;
-        let failed = |after_ms, why: String| (Duration::from_millis(after_ms), Outcome::Failed(why));
+        let failed = |after_ms, why: String| (Duration::from_millis(after_ms), StepOutcome::Failed(why));
         let Some(beneath) = &mut self.hypervisor else { return failed(1, "no hypervisor is modelled".to_owned()) };
         let Some(host) = beneath.host(name).cloned() else { return failed(1, format!("{name} is not known")) };
         let (Some(node), Some(guest)) = (self.nodes.get_mut(name), beneath.guests.get_mut(name)) else {
@@ -309,7 +311,7 @@ impl Model {
             return failed(1_000, format!("cannot dial {}: connect-timeout", guest.host));
         }
         if host.hung {
-            return (Duration::from_secs(30), Outcome::Unknown(format!("{}: response-timeout", guest.host)));
+            return (Duration::from_secs(30), StepOutcome::Unknown(format!("{}: response-timeout", guest.host)));
         }
         let ended = obeys(node, guest, deed, now);
         self.settle_beneath();
@@ -318,7 +320,7 @@ impl Model {
 }
 
 /// Starts a fault of a VM.
-fn breaks(node: &mut Node, guest: &mut Guest, what: Beneath, now: Tick) {
+fn breaks(node: &mut Node, guest: &mut Guest, what: Beneath, now: MonotonicTime) {
     match what {
         Beneath::Stopped { on_purpose } => {
             node.switch_off(now);
@@ -339,7 +341,7 @@ fn breaks(node: &mut Node, guest: &mut Guest, what: Beneath, now: Tick) {
 }
 
 /// Ends a fault of a VM, as a person would.
-fn mends(node: &mut Node, guest: &mut Guest, what: Beneath, now: Tick) {
+fn mends(node: &mut Node, guest: &mut Guest, what: Beneath, now: MonotonicTime) {
     match what {
         Beneath::Stopped { .. } | Beneath::ShutDown => {
             (guest.stopped_on_purpose, guest.from_inside, node.ills.leaves_at) = (false, false, None);
@@ -358,54 +360,54 @@ fn mends(node: &mut Node, guest: &mut Guest, what: Beneath, now: Tick) {
 }
 
 /// Resets a paused machine. Everything that ran in it is gone, and it stays paused until it is resumed.
-fn stand_still_anew(node: &mut Node, guest: &mut Guest, now: Tick) {
+fn stand_still_anew(node: &mut Node, guest: &mut Guest, now: MonotonicTime) {
     node.reboot(now);
     (node.machine, guest.was_reset) = (Machine::Paused, true);
 }
 
 /// Resumes a machine. It continues where it was paused; after a reset it boots.
-fn wakes(node: &mut Node, guest: &mut Guest, now: Tick) {
+fn wakes(node: &mut Node, guest: &mut Guest, now: MonotonicTime) {
     if std::mem::take(&mut guest.was_reset) { node.reboot(now) } else { node.machine = Machine::Up }
 }
 
 /// Carries out a command on a host that answers. Returns how long it takes, and its result.
-fn obeys(node: &mut Node, guest: &mut Guest, deed: VmDeed, now: Tick) -> (Duration, Outcome) {
+fn obeys(node: &mut Node, guest: &mut Guest, deed: VmOperation, now: MonotonicTime) -> (Duration, StepOutcome) {
     let id = FIRST_ID + node.number;
-    let refused = |why: String| (Duration::from_secs(1), Outcome::Refused(why));
-    let done = |what: &str| (Duration::from_millis(300), Outcome::Done(what.to_owned()));
+    let refused = |why: String| (Duration::from_secs(1), StepOutcome::Refused(why));
+    let done = |what: &str| (Duration::from_millis(300), StepOutcome::Done(what.to_owned()));
     // On Proxmox VE, the refusal is in the result of the task.
-    if let Some(lock) = guest.lock.as_ref().filter(|lock| deed != VmDeed::Resume || *lock != "backup") {
+    if let Some(lock) = guest.lock.as_ref().filter(|lock| deed != VmOperation::Resume || *lock != "backup") {
         return refused(format!("VM is locked ({lock})"));
     }
-    if guest.qemu_hung && matches!(deed, VmDeed::Reset | VmDeed::Resume) {
+    if guest.qemu_hung && matches!(deed, VmOperation::Reset | VmOperation::Resume) {
         let why = format!("VM {id} qmp command failed - unable to connect to VM {id} qmp socket - timeout");
-        return (if deed == VmDeed::Reset { RESET_GIVEN_UP } else { RESUME_GIVEN_UP }, Outcome::Refused(why));
+        return (if deed == VmOperation::Reset { RESET_GIVEN_UP } else { RESUME_GIVEN_UP }, StepOutcome::Refused(why));
     }
     match (deed, node.machine) {
-        (VmDeed::Prioritise, _) => {
-            let before = std::mem::replace(&mut guest.cpu_units, PRIORITY_UNITS);
-            done(&format!("cpuunits {before} is {PRIORITY_UNITS} now; undo: `qm set {id} --cpuunits {before}`"))
+        (VmOperation::Prioritise, _) => {
+            let before = std::mem::replace(&mut guest.cpu_units, PRIORITY_CPU_UNITS);
+            done(&format!("cpuunits {before} is {PRIORITY_CPU_UNITS} now; undo: `qm set {id} --cpuunits {before}`"))
         }
-        (VmDeed::Start, Machine::Off) => {
+        (VmOperation::Start, Machine::Off) => {
             (guest.stopped_on_purpose, guest.from_inside, guest.was_reset) = (false, false, false);
             node.reboot(now);
             done("started")
         }
-        (VmDeed::Start, _) => refused(format!("VM {id} already running")),
+        (VmOperation::Start, _) => refused(format!("VM {id} already running")),
         (_, Machine::Off) => refused(format!("VM {id} not running")),
-        (VmDeed::Resume, Machine::Paused) => {
+        (VmOperation::Resume, Machine::Paused) => {
             wakes(node, guest, now);
             done("resumed")
         }
         // After a disk error, the disk fails again at once. A running machine does not change.
-        (VmDeed::Resume, _) => done("resumed"),
-        (VmDeed::Reset, Machine::Paused) => {
+        (VmOperation::Resume, _) => done("resumed"),
+        (VmOperation::Reset, Machine::Paused) => {
             stand_still_anew(node, guest, now);
             done("reset")
         }
         // The processors are reset, but stay halted.
-        (VmDeed::Reset, Machine::DiskFailed) => done("reset"),
-        (VmDeed::Reset, _) => {
+        (VmOperation::Reset, Machine::DiskFailed) => done("reset"),
+        (VmOperation::Reset, _) => {
             node.reboot(now);
             done("reset")
         }
@@ -429,21 +431,21 @@ fn virtual_machine(guest: &Guest, node: &Node) -> VirtualMachine {
         Machine::Off | Machine::Paused | Machine::DiskFailed => None,
     };
     let by = match guest.stopped_on_purpose && !guest.from_inside {
-        true => StoppedBy::Person(PERSON.to_owned()),
-        false => StoppedBy::Itself,
+        true => VmStopInitiator::User(PERSON.to_owned()),
+        false => VmStopInitiator::Guest,
     };
     let off = state == VmState::Stopped;
     VirtualMachine {
         id: FIRST_ID + node.number,
         host: guest.host.clone(),
-        answers: (!off).then_some(!guest.qemu_hung),
+        qmp_responds: (!off).then_some(!guest.qemu_hung),
         stopped_by: off.then_some(by),
         state,
         lock: guest.lock.clone(),
         task: guest.lock.as_ref().map(|_| "vzdump".to_owned()),
         cpu_units: Some(guest.cpu_units),
         cpu_units_default: Some(UNITS_DEFAULT),
-        cpu_units_beside: Some(UNITS_DEFAULT),
+        neighbour_cpu_units: Some(UNITS_DEFAULT),
         cpu_percent,
         pressure_cpu_percent: cpu_percent.map(|_| if node.ills.lacks_cpu() { 85.0 } else { 1.0 }),
         memory_bytes: Some(node.memory_bytes),
@@ -458,44 +460,44 @@ mod tests {
 
     fn model(together: usize) -> Model {
         let mut model = Model::well(3, Way::KubeVip, 5).on_hypervisor(together);
-        model.advance(Tick(10_000));
+        model.advance(MonotonicTime(10_000));
         model
     }
 
     fn vm(model: &Model, node: &str) -> VirtualMachine {
         match model.beneath(&node.to_owned(), ProbeKind::HypervisorVm).1 {
-            Seen::Healthy(Facts::HypervisorVm(vm)) => *vm,
+            ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => *vm,
             other => panic!("{other:?}"),
         }
     }
 
-    fn is_done(model: &mut Model, deed: VmDeed) -> bool {
-        matches!(model.order_beneath(&"cp1".to_owned(), deed), (_, Outcome::Done(_)))
+    fn is_done(model: &mut Model, deed: VmOperation) -> bool {
+        matches!(model.order_beneath(&"cp1".to_owned(), deed), (_, StepOutcome::Done(_)))
     }
 
     #[test]
     fn each_step_does_to_the_machine_what_its_name_says_and_a_backup_lets_one_only_be_woken() {
         let cases = [
-            (Beneath::Stopped { on_purpose: false }, VmDeed::Start),
-            (Beneath::Reset, VmDeed::Resume),
-            (Beneath::Pegged, VmDeed::Reset),
+            (Beneath::Stopped { on_purpose: false }, VmOperation::Start),
+            (Beneath::Reset, VmOperation::Resume),
+            (Beneath::Pegged, VmOperation::Reset),
         ];
         for (what, deed) in cases {
             let mut model = model(1);
             model.turn_beneath(&"cp1".to_owned(), what, true);
-            assert!(vm(&model, "cp1").ill().is_some(), "{what:?}");
+            assert!(vm(&model, "cp1").describe_problem().is_some(), "{what:?}");
             model.turn_beneath(&"cp1".to_owned(), Beneath::Backup, true);
-            assert!(vm(&model, "cp1").work().next().is_some(), "{deed:?}");
+            assert!(vm(&model, "cp1").active_operations().next().is_some(), "{deed:?}");
             let woken = is_done(&mut model, deed);
-            assert_eq!(woken, deed == VmDeed::Resume);
+            assert_eq!(woken, deed == VmOperation::Resume);
             model.turn_beneath(&"cp1".to_owned(), Beneath::Backup, false);
             assert!(woken || is_done(&mut model, deed), "{deed:?}");
-            model.advance(Tick(200_000));
-            assert!(model.is_well() && vm(&model, "cp1").ill().is_none(), "{deed:?}: {model:?}");
+            model.advance(MonotonicTime(200_000));
+            assert!(model.is_well() && vm(&model, "cp1").describe_problem().is_none(), "{deed:?}: {model:?}");
         }
         let mut model = model(1);
         model.turn_beneath(&"cp1".to_owned(), Beneath::Halted(Machine::DiskFailed), true);
-        assert!(is_done(&mut model, VmDeed::Resume) && vm(&model, "cp1").state == VmState::IoError);
+        assert!(is_done(&mut model, VmOperation::Resume) && vm(&model, "cp1").state == VmState::IoError);
     }
 
     #[test]
@@ -503,18 +505,18 @@ mod tests {
         let cp1 = "cp1".to_owned();
         let mut paused = model(1);
         paused.turn_beneath(&cp1, Beneath::Halted(Machine::Paused), true);
-        assert!(is_done(&mut paused, VmDeed::Reset) && vm(&paused, "cp1").state == VmState::Prelaunch);
-        paused.advance(Tick(200_000));
+        assert!(is_done(&mut paused, VmOperation::Reset) && vm(&paused, "cp1").state == VmState::Prelaunch);
+        paused.advance(MonotonicTime(200_000));
         assert_eq!(vm(&paused, "cp1").state, VmState::Prelaunch, "it waits for ever");
         // A VM that is being backed up can be resumed.
         paused.turn_beneath(&cp1, Beneath::Backup, true);
-        assert!(is_done(&mut paused, VmDeed::Resume) && vm(&paused, "cp1").state == VmState::Running);
+        assert!(is_done(&mut paused, VmOperation::Resume) && vm(&paused, "cp1").state == VmState::Running);
 
         let mut hung = model(1);
         hung.turn_beneath(&cp1, Beneath::QemuHung, true);
-        assert!(vm(&hung, "cp1").answers == Some(false) && hung.nodes["cp1"].answers());
+        assert!(vm(&hung, "cp1").qmp_responds == Some(false) && hung.nodes["cp1"].answers());
         assert!(hung.beneath(&cp1, ProbeKind::HypervisorVm).0 > Duration::from_secs(3));
-        assert!(!is_done(&mut hung, VmDeed::Reset) && !hung.nodes["cp1"].executes());
+        assert!(!is_done(&mut hung, VmOperation::Reset) && !hung.nodes["cp1"].executes());
     }
 
     #[test]
@@ -523,7 +525,7 @@ mod tests {
         model.turn_beneath(&"cp1".to_owned(), Beneath::Host(OfHost::Busy), true);
         model.settle_beneath();
         assert!(model.nodes["cp1"].ills.lacks_cpu() && !model.nodes["cp2"].ills.lacks_cpu());
-        assert!(is_done(&mut model, VmDeed::Prioritise) && !model.nodes["cp1"].ills.lacks_cpu());
+        assert!(is_done(&mut model, VmOperation::Prioritise) && !model.nodes["cp1"].ills.lacks_cpu());
     }
 
     #[test]
@@ -533,12 +535,12 @@ mod tests {
         model.turn_beneath(&"cp1".to_owned(), Beneath::Host(OfHost::Down), true);
         model.settle_beneath();
         assert!(["cp1", "cp2"].iter().all(|name| model.nodes[*name].machine == Machine::Off));
-        assert!(model.nodes["cp3"].executes() && !is_done(&mut model, VmDeed::Start));
+        assert!(model.nodes["cp3"].executes() && !is_done(&mut model, VmOperation::Start));
         let (_, seen) = model.beneath(&"cp1".to_owned(), ProbeKind::HypervisorHost);
-        assert_eq!(seen, Seen::Unhealthy(Failure::Timeout(Stage::Connect)));
+        assert_eq!(seen, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)));
         model.turn_beneath(&"cp1".to_owned(), Beneath::Host(OfHost::Down), false);
-        model.advance(Tick(200_000));
+        model.advance(MonotonicTime(200_000));
         assert!(model.nodes["cp1"].executes() && model.nodes["cp2"].machine == Machine::Off);
-        assert_eq!(vm(&model, "cp2").stopped_by, Some(StoppedBy::Person(PERSON.to_owned())));
+        assert_eq!(vm(&model, "cp2").stopped_by, Some(VmStopInitiator::User(PERSON.to_owned())));
     }
 }

@@ -21,8 +21,8 @@ pub mod world;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_engine::observation::{Leaders, NodeLeases, NodeName};
-use defib_engine::time::Tick;
+use defib_engine::observation::{LeaderLeases, NodeLeases, NodeName};
+use defib_engine::time::MonotonicTime;
 
 use etcd::Etcd;
 use hypervisor::Hypervisor;
@@ -60,7 +60,7 @@ pub struct Model {
     /// The API servers report that they are ready, but refuse the writes of kubelets.
     pub writes_refused: bool,
     /// When each node last renewed its lease, workers included.
-    leases: BTreeMap<NodeName, Tick>,
+    leases: BTreeMap<NodeName, MonotonicTime>,
     flapper: workers::Flapper,
     /// defib reaches nothing at all, not even a network check address.
     pub isolated: bool,
@@ -70,14 +70,14 @@ pub struct Model {
     pub lottery: Lottery,
     /// Randomness of answer times. It is separate, so that the cluster behaves the same however often defib asks it.
     delays: Lottery,
-    now: Tick,
+    now: MonotonicTime,
 }
 
 impl Model {
     /// A cluster of `nodes` nodes, all healthy.
     #[must_use]
     pub fn well(nodes: u64, way: Way, seed: u64) -> Model {
-        let named = |number| (format!("cp{number}"), Node::well(number, Tick(0)));
+        let named = |number| (format!("cp{number}"), Node::well(number, MonotonicTime(0)));
         Model {
             nodes: (1..=nodes.max(1)).map(named).collect(),
             etcd: Etcd::led_by("cp1".to_owned()),
@@ -95,7 +95,7 @@ impl Model {
             liveness_probes: true,
             lottery: Lottery::new(seed),
             delays: Lottery::new(!seed),
-            now: Tick(0),
+            now: MonotonicTime(0),
         }
     }
 
@@ -108,7 +108,7 @@ impl Model {
 
     /// The time that the model has reached.
     #[must_use]
-    pub fn now(&self) -> Tick {
+    pub fn now(&self) -> MonotonicTime {
         self.now
     }
 
@@ -119,7 +119,7 @@ impl Model {
     }
 
     /// Advances the time.
-    pub fn advance(&mut self, to: Tick) {
+    pub fn advance(&mut self, to: MonotonicTime) {
         while self.now + STEP <= to {
             self.now = self.now + STEP;
             let now = self.now;
@@ -154,14 +154,14 @@ impl Model {
 
     /// Which node leases are renewed, as etcd has them.
     pub(crate) fn node_leases(&self) -> NodeLeases {
-        NodeLeases::of(self.leases.iter().map(|(name, moved)| (self.now.since(*moved), name.as_str())))
+        NodeLeases::from_renewal_ages(self.leases.iter().map(|(name, moved)| (self.now.since(*moved), name.as_str())))
     }
 
     /// The leases of the scheduler and the controller manager. In the model these never fail by themselves. They renew
     /// their leases while the API servers accept writes.
-    pub(crate) fn leaders(&self) -> Leaders {
+    pub(crate) fn leaders(&self) -> LeaderLeases {
         let ago = self.leases.get("worker1").map(|moved| self.now.since(*moved));
-        Leaders { scheduler: ago, controller_manager: ago }
+        LeaderLeases { scheduler: ago, controller_manager: ago }
     }
 
     /// Whether the API server of this node is ready.
@@ -200,7 +200,7 @@ mod tests {
         for way in [Way::KubeVip, Way::Talos] {
             let mut model = Model::well(3, way, 7);
             for second in 1..600 {
-                model.advance(Tick(second * 1_000));
+                model.advance(MonotonicTime(second * 1_000));
                 assert!(second < 4 || model.is_well(), "{way:?} at {second} s: {model:?}");
             }
             assert_eq!(model.etcd.term, 2);
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn the_shape_of_incident_a_takes_minutes_by_itself() {
         let mut model = Model::well(3, Way::KubeVip, 1);
-        model.advance(Tick(10_000));
+        model.advance(MonotonicTime(10_000));
         let freeze = |model: &mut Model, name: &str, machine| {
             if let Some(node) = model.nodes.get_mut(name) {
                 node.machine = machine;
@@ -220,13 +220,13 @@ mod tests {
         if let Some(node) = model.nodes.get_mut("cp2") {
             node.etcd = Process::Hung;
         }
-        model.advance(Tick(500_000));
+        model.advance(MonotonicTime(500_000));
         assert!(!model.serves());
         if let Some(node) = model.nodes.get_mut("cp2") {
-            node.etcd = Process::Running(Tick(500_000));
+            node.etcd = Process::Running(MonotonicTime(500_000));
         }
         let back = (500..1_200).find(|second| {
-            model.advance(Tick(second * 1_000));
+            model.advance(MonotonicTime(second * 1_000));
             model.serves()
         });
         assert!(back.is_some_and(|second| second > 520), "{back:?}");

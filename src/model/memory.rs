@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{APISERVER, KernelLog, MemoryUser, OomKill, OomReport, RanOut};
-use defib_engine::time::Tick;
+use defib_engine::observation::{APISERVER, KernelLog, MemoryConsumer, OomKill, OomReport, OomScope};
+use defib_engine::time::MonotonicTime;
 
 use super::node::Node;
 
@@ -39,12 +39,12 @@ const FIRST: [usize; 3] = [0, 2, 3];
 
 impl Node {
     /// The machine gets too small for what runs on it, or a person gives it more memory.
-    pub(super) fn set_small(&mut self, small: bool, now: Tick) {
+    pub(super) fn set_small(&mut self, small: bool, now: MonotonicTime) {
         self.ills.small_since = small.then_some(now);
         self.memory_bytes = if small { SMALL_BYTES } else { self.memory_bytes.max(ENLARGED_BYTES) };
     }
 
-    pub(super) fn memory_available_bytes(&self, now: Tick) -> u64 {
+    pub(super) fn memory_available_bytes(&self, now: MonotonicTime) -> u64 {
         match self.outgrows_at() {
             _ if self.ills.memory_short => GIB / 10,
             None => self.memory_bytes.saturating_sub(USED_BYTES).max(SMALL_FREE),
@@ -58,7 +58,7 @@ impl Node {
     }
 
     /// The kernel logs that it kills the API server.
-    pub(super) fn log_oom_kill(&mut self, now: Tick) {
+    pub(super) fn log_oom_kill(&mut self, now: MonotonicTime) {
         if self.oom_kills.len() == KILLS_MAX {
             self.oom_kills.remove(0);
         }
@@ -66,11 +66,11 @@ impl Node {
     }
 
     /// The kills since the machine booted. As from the real probe, the newest one has the kernel's report.
-    pub(super) fn kernel_log(&self, now: Tick) -> KernelLog {
-        let kill = |at: &Tick| OomKill {
+    pub(super) fn kernel_log(&self, now: MonotonicTime) -> KernelLog {
+        let kill = |at: &MonotonicTime| OomKill {
             process: APISERVER.to_owned(),
             rss_bytes: TASKS[0].1 * MIB,
-            ago: now.since(*at),
+            age: now.since(*at),
             report: (self.oom_kills.last() == Some(at)).then(report),
         };
         KernelLog { oom_kills: self.oom_kills.iter().map(kill).collect(), ..KernelLog::default() }
@@ -78,12 +78,13 @@ impl Node {
 }
 
 fn report() -> OomReport {
-    let users = TASKS.map(|(name, mib, score_adj)| MemoryUser { name: name.to_owned(), bytes: mib * MIB, score_adj });
+    let users =
+        TASKS.map(|(name, mib, score_adj)| MemoryConsumer { name: name.to_owned(), bytes: mib * MIB, score_adj });
     OomReport {
-        ran_out: RanOut::Machine,
+        scope: OomScope::Machine,
         limit_bytes: Some(SMALL_BYTES),
         used_bytes: TASKS_MIB * MIB,
-        first: FIRST.map(|row| users[row].clone()).into(),
-        users: users.into(),
+        kill_order: FIRST.map(|row| users[row].clone()).into(),
+        top_consumers: users.into(),
     }
 }

@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::Cause;
-use defib_engine::time::Tick;
+use defib_engine::observation::ExitCause;
+use defib_engine::time::MonotonicTime;
 
 use super::figures::Counters;
 
@@ -51,16 +51,16 @@ pub enum Machine {
     /// It is off.
     Off,
     /// It boots until this time.
-    Booting(Tick),
+    Booting(MonotonicTime),
 }
 
 /// The state of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Process {
     /// It has been running since this time.
-    Running(Tick),
+    Running(MonotonicTime),
     /// It ended at this time.
-    Dead(Tick),
+    Dead(MonotonicTime),
     /// It exists, but hangs.
     Hung,
 }
@@ -95,9 +95,9 @@ pub struct Ills {
     /// The same, and it gets almost no processor time. Its etcd misses every heartbeat.
     pub host_starves: bool,
     /// A person shuts it down from inside. It is off at this time.
-    pub leaves_at: Option<Tick>,
+    pub leaves_at: Option<MonotonicTime>,
     /// Since this time it has 3 GiB. The kernel kills its API server whenever that has grown too large.
-    pub small_since: Option<Tick>,
+    pub small_since: Option<MonotonicTime>,
     /// Almost all of its memory is in use.
     pub memory_short: bool,
     /// Its clock is wrong by this many milliseconds.
@@ -111,7 +111,7 @@ pub struct Ills {
     /// Its API server rejects requests because it has too many.
     pub apiserver_overloaded: bool,
     /// When its etcd's certificate expired.
-    pub etcd_expired_at: Option<Tick>,
+    pub etcd_expired_at: Option<MonotonicTime>,
     /// A person upgrades it. Its kubelet is stopping and starts nothing.
     pub upgrading: bool,
     /// Its container runtime hangs until it reboots. No pod starts or stops, and neither does the kubelet.
@@ -138,17 +138,17 @@ pub struct Node {
     /// The state of the machine.
     pub machine: Machine,
     /// When it last booted.
-    pub booted: Tick,
+    pub booted: MonotonicTime,
     /// The member of etcd.
     pub etcd: Process,
     /// The kubelet.
     pub kubelet: Process,
     /// When the kubelet last ran.
-    pub kubelet_ran: Tick,
+    pub kubelet_ran: MonotonicTime,
     /// The API server's container.
     pub apiserver: Process,
     /// Why the last API server ended, by its log.
-    pub ended: Cause,
+    pub ended: ExitCause,
     /// The number of its containers so far. Each gets its own name.
     pub containers: u64,
     /// The agent that holds the VIP: kube-vip's container, or a part of Talos.
@@ -158,13 +158,13 @@ pub struct Node {
     /// The deaths of the API server that the kubelet remembers.
     deaths: u32,
     /// The kubelet's current wait: its length, and when it began.
-    pub wait: Option<(Duration, Tick)>,
+    pub wait: Option<(Duration, MonotonicTime)>,
     /// Since when the API server fails its liveness probe.
-    fails_since: Option<Tick>,
+    fails_since: Option<MonotonicTime>,
     /// The size of its memory.
     pub memory_bytes: u64,
     /// When its kernel killed the API server for lack of memory, since it booted.
-    pub(super) oom_kills: Vec<Tick>,
+    pub(super) oom_kills: Vec<MonotonicTime>,
     /// The active faults.
     pub ills: Ills,
     /// The counters for its figures.
@@ -174,7 +174,7 @@ pub struct Node {
 impl Node {
     /// A node on which everything has been running for a while.
     #[must_use]
-    pub fn well(number: u64, now: Tick) -> Node {
+    pub fn well(number: u64, now: MonotonicTime) -> Node {
         Node {
             number,
             machine: Machine::Up,
@@ -183,7 +183,7 @@ impl Node {
             kubelet: Process::Running(now),
             kubelet_ran: now,
             apiserver: Process::Running(now),
-            ended: Cause::Unsaid,
+            ended: ExitCause::NoErrorLogged,
             containers: 1,
             vip_agent: Process::Running(now),
             vip_agents: 1,
@@ -211,7 +211,7 @@ impl Node {
 
     /// Whether the API server accepts connections.
     #[must_use]
-    pub fn listens(&self, now: Tick) -> bool {
+    pub fn listens(&self, now: MonotonicTime) -> bool {
         match self.apiserver {
             Process::Running(since) => now.since(since) >= LISTENS_AFTER,
             Process::Hung => true,
@@ -221,9 +221,9 @@ impl Node {
 
     /// Whether the API server is ready. `store_serves`: etcd works.
     #[must_use]
-    pub fn ready(&self, store_serves: bool, now: Tick) -> bool {
+    pub fn ready(&self, store_serves: bool, now: MonotonicTime) -> bool {
         // An API server that connected to etcd before the certificate expired stays connected.
-        let connected = |since: Tick| self.ills.etcd_expired_at.is_none_or(|end| since < end);
+        let connected = |since: MonotonicTime| self.ills.etcd_expired_at.is_none_or(|end| since < end);
         let old_enough =
             matches!(self.apiserver, Process::Running(since) if now.since(since) >= READY_AFTER && connected(since));
         self.executes() && old_enough && store_serves
@@ -238,55 +238,55 @@ impl Node {
 
     /// When the kernel will kill the current API server because of its memory use.
     #[must_use]
-    pub fn outgrows_at(&self) -> Option<Tick> {
+    pub fn outgrows_at(&self) -> Option<MonotonicTime> {
         let Process::Running(since) = self.apiserver else { return None };
         Some(self.ills.small_since?.max(since) + self.outgrows_within())
     }
 
     /// Ends the etcd process. Talos starts it again.
-    pub fn kill_etcd(&mut self, now: Tick) {
+    pub fn kill_etcd(&mut self, now: MonotonicTime) {
         self.etcd = Process::Dead(now);
     }
 
     /// Ends the API server.
-    pub fn kill_apiserver(&mut self, now: Tick) {
+    pub fn kill_apiserver(&mut self, now: MonotonicTime) {
         if let Process::Running(since) = self.apiserver {
             let forgotten = now.since(since) >= FORGOTTEN_AFTER;
             self.deaths = if forgotten { 1 } else { self.deaths + 1 };
         }
         self.apiserver = Process::Dead(now);
-        self.ended = Cause::Unsaid;
+        self.ended = ExitCause::NoErrorLogged;
         self.fails_since = None;
         self.wait = None;
     }
 
     /// Ends the kubelet. Talos starts it again, unless a person stopped it.
-    pub fn kill_kubelet(&mut self, now: Tick) {
+    pub fn kill_kubelet(&mut self, now: MonotonicTime) {
         self.kubelet = Process::Dead(now);
         self.deaths = 0;
         self.wait = None;
     }
 
     /// Ends the agent that holds the VIP. The kubelet starts it again.
-    pub fn kill_vip_agent(&mut self, now: Tick) {
+    pub fn kill_vip_agent(&mut self, now: MonotonicTime) {
         self.vip_agent = Process::Dead(now);
     }
 
     /// Restarts the kubelet, as Talos's `ServiceRestart` does, even if it was stopped.
-    pub fn restart_kubelet(&mut self, now: Tick) {
+    pub fn restart_kubelet(&mut self, now: MonotonicTime) {
         self.kill_kubelet(now);
         self.kubelet = Process::Running(now + Duration::from_millis(500));
         self.ills.kubelet_stopped = false;
     }
 
     /// The caller of a restart disconnected after the stop, so Talos does not start the kubelet again.
-    pub fn leave_kubelet_stopped(&mut self, now: Tick) {
+    pub fn leave_kubelet_stopped(&mut self, now: MonotonicTime) {
         self.kill_kubelet(now);
         (self.ills.kubelet_stopped, self.ills.kubelet_left) = (true, true);
     }
 
     /// Ends everything and reboots.
-    pub fn reboot(&mut self, now: Tick) {
+    pub fn reboot(&mut self, now: MonotonicTime) {
         self.machine = Machine::Booting(now + BOOTS_WITHIN);
         self.kill_kubelet(now);
         (self.etcd, self.apiserver, self.vip_agent) = (Process::Dead(now), Process::Dead(now), Process::Dead(now));
@@ -295,13 +295,13 @@ impl Node {
     }
 
     /// Ends everything and stays off.
-    pub fn switch_off(&mut self, now: Tick) {
+    pub fn switch_off(&mut self, now: MonotonicTime) {
         self.reboot(now);
         self.machine = Machine::Off;
     }
 
     /// Advances the time to `now`. `store_serves`: a linearizable read through this node's member succeeds.
-    pub fn advance(&mut self, store_serves: bool, now: Tick) {
+    pub fn advance(&mut self, store_serves: bool, now: MonotonicTime) {
         if self.ills.leaves_at.is_some_and(|at| now >= at) {
             self.ills.leaves_at = None;
             self.switch_off(now);
@@ -324,7 +324,7 @@ impl Node {
         self.advance_kubelet(now);
     }
 
-    fn advance_services(&mut self, now: Tick) {
+    fn advance_services(&mut self, now: MonotonicTime) {
         if let Process::Dead(at) = self.etcd
             && now.since(at) >= RESTARTED_AFTER
         {
@@ -344,7 +344,7 @@ impl Node {
         }
     }
 
-    fn advance_apiserver(&mut self, store_serves: bool, now: Tick) {
+    fn advance_apiserver(&mut self, store_serves: bool, now: MonotonicTime) {
         let Process::Running(since) = self.apiserver else { return };
         let age = now.since(since);
         let dies_at_once = self.ills.apiserver_cannot_start && age >= Duration::from_secs(2);
@@ -356,11 +356,11 @@ impl Node {
         if dies_at_once || finds_no_store || outgrows {
             self.kill_apiserver(now);
             // The other causes take effect after some time, and no log names them.
-            self.ended = if finds_no_store && !dies_at_once { Cause::Etcd } else { Cause::Unsaid };
+            self.ended = if finds_no_store && !dies_at_once { ExitCause::Etcd } else { ExitCause::NoErrorLogged };
         }
     }
 
-    fn advance_kubelet(&mut self, now: Tick) {
+    fn advance_kubelet(&mut self, now: MonotonicTime) {
         let Process::Running(since) = self.kubelet else { return };
         let starts_nothing = self.ills.upgrading || self.ills.runtime_hangs || self.ills.pods_lost;
         if now.since(since) < SYNCS_AFTER || now < since || starts_nothing {
@@ -386,7 +386,7 @@ impl Node {
     }
 
     /// The kubelet's liveness probe, if there is one.
-    pub fn probe_liveness(&mut self, well: bool, now: Tick) {
+    pub fn probe_liveness(&mut self, well: bool, now: MonotonicTime) {
         if !self.executes()
             || !self.kubelet.runs()
             || self.ills.runtime_hangs
@@ -423,30 +423,30 @@ mod tests {
 
     fn until(node: &mut Node, from_s: u64, to_s: u64, serves: bool) {
         for ms in (from_s * 1_000..to_s * 1_000).step_by(100) {
-            node.advance(serves, Tick(ms));
+            node.advance(serves, MonotonicTime(ms));
         }
     }
 
     #[test]
     fn an_api_server_without_its_store_is_kept_waiting_ever_longer_and_a_new_kubelet_forgets() {
-        let mut node = Node::well(1, Tick(0));
-        node.kill_apiserver(Tick(0));
+        let mut node = Node::well(1, MonotonicTime(0));
+        node.kill_apiserver(MonotonicTime(0));
         until(&mut node, 0, 300, false);
         let (length, _) = node.wait.unwrap();
         assert!(length >= Duration::from_secs(80), "{length:?}");
-        node.restart_kubelet(Tick(300_000));
+        node.restart_kubelet(MonotonicTime(300_000));
         until(&mut node, 300, 305, true);
-        assert!(node.ready(true, Tick(305_000)));
+        assert!(node.ready(true, MonotonicTime(305_000)));
     }
 
     #[test]
     fn talos_starts_a_dead_kubelet_again_and_leaves_a_stopped_one() {
-        let mut node = Node::well(1, Tick(0));
-        node.kill_kubelet(Tick(0));
+        let mut node = Node::well(1, MonotonicTime(0));
+        node.kill_kubelet(MonotonicTime(0));
         until(&mut node, 0, 6, true);
         assert!(node.kubelet.runs());
         node.ills.kubelet_stopped = true;
-        node.kill_kubelet(Tick(6_000));
+        node.kill_kubelet(MonotonicTime(6_000));
         until(&mut node, 6, 60, true);
         assert!(!node.kubelet.runs());
     }
@@ -454,24 +454,24 @@ mod tests {
     #[test]
     fn pods_that_are_lost_and_a_runtime_that_hangs_take_a_boot_and_a_wedged_kubelet_another_one() {
         let ill = |how: fn(&mut Node)| {
-            let mut node = Node::well(1, Tick(0));
+            let mut node = Node::well(1, MonotonicTime(0));
             how(&mut node);
-            node.kill_apiserver(Tick(0));
-            node.kill_vip_agent(Tick(0));
+            node.kill_apiserver(MonotonicTime(0));
+            node.kill_vip_agent(MonotonicTime(0));
             until(&mut node, 0, 60, true);
-            assert!(!node.ready(true, Tick(60_000)) && !node.vip_agent.runs() && node.wait.is_none());
-            node.restart_kubelet(Tick(60_000));
+            assert!(!node.ready(true, MonotonicTime(60_000)) && !node.vip_agent.runs() && node.wait.is_none());
+            node.restart_kubelet(MonotonicTime(60_000));
             until(&mut node, 60, 70, true);
             node
         };
         let wedged = ill(|node| node.kubelet = Process::Hung);
-        assert!(wedged.ready(true, Tick(70_000)) && wedged.vip_agent.runs());
+        assert!(wedged.ready(true, MonotonicTime(70_000)) && wedged.vip_agent.runs());
         for how in [(|node| node.ills.pods_lost = true) as fn(&mut Node), |node| node.ills.runtime_hangs = true] {
             let mut node = ill(how);
-            assert!(!node.ready(true, Tick(70_000)));
-            node.reboot(Tick(70_000));
+            assert!(!node.ready(true, MonotonicTime(70_000)));
+            node.reboot(MonotonicTime(70_000));
             until(&mut node, 70, 125, true);
-            assert!(node.ready(true, Tick(125_000)) && node.vip_agent.runs());
+            assert!(node.ready(true, MonotonicTime(125_000)) && node.vip_agent.runs());
         }
     }
 }

@@ -254,7 +254,7 @@ mod tests {
             assert!(story.cues.windows(2).all(|pair| pair[0].at <= pair[1].at), "{}", story.name);
             assert!(story.counted_from < story.cues.len(), "{}", story.name);
             for rule in story.named {
-                assert!(defib_engine::diagnosis::rule(rule).is_some(), "{}: {rule}", story.name);
+                assert!(defib_engine::diagnosis::find_rule(rule).is_some(), "{}: {rule}", story.name);
             }
         }
         assert!(named("incident-a").is_some() && named("kill-etcd").is_some() && named("nothing").is_none());

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::observation::NodeName;
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 
 use super::etcd::Etcd;
 use super::lottery::Lottery;
@@ -39,20 +39,26 @@ pub struct Vip {
     pub holder: Option<NodeName>,
     /// The node that has the lease, or that won the election.
     owner: NodeName,
-    renewed: Tick,
+    renewed: MonotonicTime,
     /// Other nodes try to take it after this time.
-    tries_at: Tick,
+    tries_at: MonotonicTime,
 }
 
 impl Vip {
     /// Held by this node.
     #[must_use]
     pub fn held_by(node: NodeName, way: Way) -> Vip {
-        Vip { way, holder: Some(node.clone()), owner: node, renewed: Tick(0), tries_at: Tick(0) }
+        Vip { way, holder: Some(node.clone()), owner: node, renewed: MonotonicTime(0), tries_at: MonotonicTime(0) }
     }
 
     /// Advances the time to `now`.
-    pub fn advance(&mut self, nodes: &BTreeMap<NodeName, Node>, etcd: &Etcd, lottery: &mut Lottery, now: Tick) {
+    pub fn advance(
+        &mut self,
+        nodes: &BTreeMap<NodeName, Node>,
+        etcd: &Etcd,
+        lottery: &mut Lottery,
+        now: MonotonicTime,
+    ) {
         let able = |name: &NodeName| nodes.get(name).is_some_and(|node| able(self.way, node, etcd.serves(name), now));
         let runs = |name: &NodeName| nodes.get(name).is_some_and(|node| node.executes() && node.vip_agent.runs());
         if able(&self.owner) {
@@ -92,7 +98,7 @@ impl Vip {
 }
 
 /// Whether this node may hold the VIP.
-fn able(way: Way, node: &Node, serves: bool, now: Tick) -> bool {
+fn able(way: Way, node: &Node, serves: bool, now: MonotonicTime) -> bool {
     let runs = node.executes() && node.vip_agent.runs();
     match way {
         Way::KubeVip => runs && node.ready(serves, now),

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{OomKill, ProbeKind, Worker, WorkerMachine, Workers, Workloads};
-use defib_engine::time::Tick;
+use defib_engine::observation::{NewWorkloads, OomKill, ProbeKind, WorkerMachine, WorkerNode, WorkerPool};
+use defib_engine::time::MonotonicTime;
 
 use super::{Model, WORKERS};
 
@@ -28,37 +28,45 @@ impl Model {
     }
 
     /// The monitoring stack of incident B, in the one answer after it was installed.
-    pub(crate) fn new_workloads(&self) -> Workloads {
-        let within = ProbeKind::EtcdWorkloads.every();
+    pub(crate) fn new_workloads(&self) -> NewWorkloads {
+        let within = ProbeKind::EtcdWorkloads.interval();
         let is_new = self.small_since().is_some_and(|since| self.now.since(since) < within);
         let named = is_new.then(|| "Helm release monitoring/stack".to_owned()).into_iter().collect();
-        Workloads { named, more: 0, within }
+        NewWorkloads { names: named, more: 0, within }
     }
 
-    fn small_since(&self) -> Option<Tick> {
+    fn small_since(&self) -> Option<MonotonicTime> {
         self.nodes.values().filter_map(|node| node.ills.small_since).min()
     }
 
-    pub(crate) fn workers(&self) -> Workers {
+    pub(crate) fn workers(&self) -> WorkerPool {
         let Flapper { changes, changed, small } = self.flapper;
         let (lost, changed_ago) = (self.flapper.is_lost(), self.now.since(changed));
         let ago = if lost { changed_ago } else { changed_ago + HALF };
-        let kill = OomKill { process: "kubelet".to_owned(), ago, ..OomKill::default() };
+        let kill = OomKill { process: "kubelet".to_owned(), age: ago, ..OomKill::default() };
         let machine = WorkerMachine {
             memory_total_bytes: if small { 2 * GIB } else { 4 * GIB },
             memory_available_bytes: if small { GIB / 4 } else { 2 * GIB },
-            booted_ago: Workers::REMEMBERED_FOR,
+            booted_ago: WorkerPool::HISTORY_WINDOW,
             oom_kills: small.then_some(kill).into_iter().collect(),
             status_versions: Some((STATUS_VERSION, STATUS_VERSION + changes)),
         };
         let (name, address) = ("worker1".to_owned(), Some("192.0.2.21".to_owned()));
-        let first = Worker { name, address, lost, changes, changed_ago, machine: Some(machine), ..Worker::default() };
-        let troubled = (changes > 0 && changed_ago < Workers::REMEMBERED_FOR).then_some(first);
-        Workers {
-            all: Some(WORKERS),
+        let first = WorkerNode {
+            name,
+            address,
+            lost,
+            transitions: changes,
+            changed_ago,
+            machine: Some(machine),
+            ..WorkerNode::default()
+        };
+        let troubled = (changes > 0 && changed_ago < WorkerPool::HISTORY_WINDOW).then_some(first);
+        WorkerPool {
+            total: Some(WORKERS),
             lost: lost.into(),
-            troubled: troubled.into_iter().collect(),
-            ..Workers::default()
+            unhealthy: troubled.into_iter().collect(),
+            ..WorkerPool::default()
         }
     }
 }
@@ -67,7 +75,7 @@ impl Model {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Flapper {
     changes: u64,
-    changed: Tick,
+    changed: MonotonicTime,
     small: bool,
 }
 

@@ -9,21 +9,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::action::{Action, RestartableContainer, RestartableService};
-use defib_engine::event::{Event, Step};
-use defib_engine::fleet::Settings;
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
 use defib_engine::observation::{
-    ClusterId, Failure, Needs, NodeName, Observation, Path, ProbeKind, Seen, Stage, Target, Why,
+    ClusterId, NodeName, Observation, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement, ProbeTarget,
+    TimeoutStage, UnknownCause,
 };
 use defib_engine::playbook::Playbook;
-use defib_engine::record::{Outcome, StepId};
-use defib_engine::settings::{ClusterSettings, Mode};
-use defib_engine::time::{Tick, UnixMs};
+use defib_engine::record::{StepId, StepOutcome};
+use defib_engine::settings::{ClusterSettings, OperatingMode};
+use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::Model;
 use super::answer::came_later;
 use super::node::Process;
 use super::vip::Way;
-use defib_engine::schedule::Schedule;
+use defib_engine::schedule::ProbeSchedule;
 
 /// The name of the modelled cluster.
 pub const CLUSTER: &str = "model";
@@ -54,20 +55,20 @@ pub struct Deed {
 pub struct World {
     /// The cluster.
     pub model: Model,
-    now: Tick,
+    now: MonotonicTime,
     /// The kinds that were added later are last and have their own rounds; see [`came_later`].
-    probes: Vec<(Target, ProbeKind)>,
+    probes: Vec<(ProbeTarget, ProbeKind)>,
     /// Probes that were sent, by their index. True: requested again since.
     under_way: BTreeMap<usize, bool>,
-    schedule: Schedule,
-    later: Schedule,
+    schedule: ProbeSchedule,
+    later: ProbeSchedule,
     /// The index of the first kind that was added later.
     first_later: usize,
-    agenda: BTreeMap<(Tick, u64), Item>,
+    agenda: BTreeMap<(MonotonicTime, u64), Item>,
     numbered: u64,
     /// Restarts of kubelets under way, and when each ends. Without its caller, Talos does not start what it has
     /// stopped.
-    restarts: Vec<(NodeName, Tick)>,
+    restarts: Vec<(NodeName, MonotonicTime)>,
     /// The next restart loses its connection.
     pub cuts_next: bool,
     /// See [`ask_talos_alone`].
@@ -77,59 +78,59 @@ pub struct World {
 #[derive(Debug)]
 enum Item {
     Seen(usize, Observation),
-    Told(Event),
+    Told(EngineEvent),
 }
 
 /// Settings with one modelled cluster of this many nodes. Every common probe is configured, and every playbook that can
 /// be allowed is allowed.
 #[must_use]
-pub fn settings(nodes: u64, mode: Mode, playbooks: Vec<Playbook>) -> Settings {
+pub fn settings(nodes: u64, mode: OperatingMode, playbooks: Vec<Playbook>) -> FleetSettings {
     // Not every model has a hypervisor; see `ask_hypervisor`.
     let sources = ProbeKind::common().filter(|kind| *kind != ProbeKind::Canary);
     let cluster = ClusterSettings {
         nodes: (1..=nodes).map(|number| format!("cp{number}")).collect(),
-        sources: sources.collect(),
-        armed: playbooks.iter().filter(|one| !one.only_by_hand()).map(|one| one.name.clone()).collect(),
+        enabled_probes: sources.collect(),
+        allowed_playbooks: playbooks.iter().filter(|one| !one.is_manual_only()).map(|one| one.name.clone()).collect(),
         ..ClusterSettings::default()
     };
-    Settings {
+    FleetSettings {
         mode,
         clusters: BTreeMap::from([(CLUSTER.to_owned(), cluster)]),
-        canaries: vec![CANARY.to_owned()],
+        network_checks: vec![CANARY.to_owned()],
         playbooks,
-        ..Settings::default()
+        ..FleetSettings::default()
     }
 }
 
 /// Adds the probes of the hypervisor to these clusters. Only for models that have one.
-pub fn ask_hypervisor(settings: &mut Settings) {
-    let hypervisor = || ProbeKind::needing(Needs::Hypervisor);
-    settings.clusters.values_mut().for_each(|cluster| cluster.sources.extend(hypervisor()));
+pub fn ask_hypervisor(settings: &mut FleetSettings) {
+    let hypervisor = || ProbeKind::requiring(ProbeRequirement::Hypervisor);
+    settings.clusters.values_mut().for_each(|cluster| cluster.enabled_probes.extend(hypervisor()));
 }
 
 /// Leaves only the probes that a talosconfig alone makes possible. Then defib asks etcd through Talos.
-pub fn ask_talos_alone(settings: &mut Settings) {
-    let own = |kind: &ProbeKind| matches!(kind.spec().needs, Needs::Etcd | Needs::EtcdMetrics);
-    settings.clusters.values_mut().for_each(|cluster| cluster.sources.retain(|kind| !own(kind)));
+pub fn ask_talos_alone(settings: &mut FleetSettings) {
+    let own = |kind: &ProbeKind| matches!(kind.spec().requires, ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics);
+    settings.clusters.values_mut().for_each(|cluster| cluster.enabled_probes.retain(|kind| !own(kind)));
 }
 
 impl World {
     /// A world with this model and every probe that the settings allow. The settings must have one cluster.
     #[must_use]
-    pub fn new(settings: &Settings, model: Model, seed: u64) -> World {
+    pub fn new(settings: &FleetSettings, model: Model, seed: u64) -> World {
         let cluster = settings.clusters.keys().next().cloned().unwrap_or_default();
         let (later, mut probes): (Vec<_>, Vec<_>) =
             probes(&cluster, settings).into_iter().partition(|(_, kind)| came_later(*kind));
-        let every = |probes: &[(Target, ProbeKind)]| probes.iter().map(|(_, kind)| kind.every()).collect();
+        let every = |probes: &[(ProbeTarget, ProbeKind)]| probes.iter().map(|(_, kind)| kind.interval()).collect();
         let (own, first_later) = (every(&later), probes.len());
         let talos_alone = !probes.iter().any(|(_, kind)| *kind == ProbeKind::EtcdReadSerializable);
-        let schedule = Schedule::new(every(&probes), seed, Tick(0));
+        let schedule = ProbeSchedule::new(every(&probes), seed, MonotonicTime(0));
         probes.extend(later);
         World {
             model,
-            now: Tick(0),
+            now: MonotonicTime(0),
             schedule,
-            later: Schedule::new(own, seed, Tick(0)),
+            later: ProbeSchedule::new(own, seed, MonotonicTime(0)),
             first_later,
             probes,
             under_way: BTreeMap::new(),
@@ -143,13 +144,13 @@ impl World {
 
     /// The time of the next event if the program does nothing.
     #[must_use]
-    pub fn next(&self) -> Option<Tick> {
+    pub fn next(&self) -> Option<MonotonicTime> {
         let told = self.agenda.keys().next().map(|(at, _)| *at);
         [told, self.schedule.next_due(), self.later.next_due()].into_iter().flatten().min()
     }
 
     /// Advances the time and returns the events for the program. Unless the program `listens`, no probe is sent.
-    pub fn advance(&mut self, to: Tick, listens: bool) -> Vec<Event> {
+    pub fn advance(&mut self, to: MonotonicTime, listens: bool) -> Vec<EngineEvent> {
         self.now = to.max(self.now);
         self.model.advance(self.now);
         while let Some(at) = self.take_due() {
@@ -165,7 +166,7 @@ impl World {
                     self.put(self.now + STALLED_FOR, Item::Seen(at, observation));
                 }
                 Item::Seen(at, observation) => {
-                    events.push(Event::Observed(observation));
+                    events.push(EngineEvent::Observed(observation));
                     if self.under_way.remove(&at) == Some(true) {
                         self.send(at);
                     }
@@ -176,7 +177,7 @@ impl World {
     }
 
     /// Sends a probe at once, or right after the same probe that is under way.
-    pub fn ask(&mut self, target: &Target, kind: ProbeKind) {
+    pub fn ask(&mut self, target: &ProbeTarget, kind: ProbeKind) {
         let Some(at) = self.probes.iter().position(|probe| (&probe.0, probe.1) == (target, kind)) else { return };
         match self.under_way.get_mut(&at) {
             Some(again) => *again = true,
@@ -185,15 +186,15 @@ impl World {
     }
 
     /// Carries out a step. Its result follows as an event later.
-    pub fn start(&mut self, step: &Step) -> Deed {
+    pub fn start(&mut self, step: &StepPermit) -> Deed {
         let deed = Deed { id: step.id().clone(), node: step.node().clone(), action: step.action().clone() };
         let (after, outcome) = self.perform(&deed);
-        self.tell(after, Event::Ended { cluster: step.cluster().clone(), step: step.id().clone(), outcome });
+        self.tell(after, EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome });
         deed
     }
 
     /// Sends an event to the program after this time.
-    pub fn tell(&mut self, after: Duration, event: Event) {
+    pub fn tell(&mut self, after: Duration, event: EngineEvent) {
         self.put(self.now + after, Item::Told(event));
     }
 
@@ -218,83 +219,95 @@ impl World {
         self.under_way.insert(at, false);
         let sent = self.now;
         let (mut after, mut seen) = self.model.answer(&target, kind);
-        let relayed = self.talos_alone && kind.spec().needs == Needs::EtcdOrTalos;
+        let relayed = self.talos_alone && kind.spec().requires == ProbeRequirement::EtcdOrTalos;
         if relayed {
             (after, seen) = self.relayed(&target, kind, after, seen);
         }
-        let path = if relayed { Path::Talos } else { kind.spec().path };
+        let path = if relayed { ProbePath::Talos } else { kind.spec().path };
         let answered = sent + after;
-        self.put(answered, Item::Seen(at, Observation { target, path, kind, sent, at: answered, seen }));
+        self.put(
+            answered,
+            Item::Seen(at, Observation { target, path, kind, sent_at: sent, finished_at: answered, outcome: seen }),
+        );
     }
 
     /// How Talos passes on the answer of its own member. If the member fails, Talos waits for it. The member list needs
     /// a quorum.
-    fn relayed(&self, target: &Target, kind: ProbeKind, after: Duration, seen: Seen) -> (Duration, Seen) {
+    fn relayed(
+        &self,
+        target: &ProbeTarget,
+        kind: ProbeKind,
+        after: Duration,
+        seen: ProbeOutcome,
+    ) -> (Duration, ProbeOutcome) {
         let name = target.node().map(|node| self.model.reached(node).clone()).unwrap_or_default();
         if self.model.nodes.get(&name).is_some_and(|node| node.ills.refuses_us) {
-            return (after, Seen::Unknown(Why::Unauthorized("not authorized".to_owned())));
+            return (after, ProbeOutcome::Unknown(UnknownCause::Unauthorized("not authorized".to_owned())));
         }
         let leaderless = kind == ProbeKind::EtcdMembers && !self.model.etcd.serves(&name);
         match seen {
-            Seen::Unhealthy(Failure::Timeout(Stage::Connect) | Failure::Unreachable) => (after, seen),
-            Seen::Healthy(_) if !leaderless => (after, seen),
-            _ => (kind.deadline(), Seen::Unhealthy(Failure::Timeout(Stage::Response))),
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect) | ProbeFailure::Unreachable) => {
+                (after, seen)
+            }
+            ProbeOutcome::Healthy(_) if !leaderless => (after, seen),
+            _ => (kind.deadline(), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))),
         }
     }
 
     /// Whether the answer has come but defib's own side does not receive it.
     fn stalls(&self, observation: &Observation) -> bool {
-        let own = matches!(observation.kind.spec().path, Path::Talos | Path::Hypervisor);
+        let own = matches!(observation.kind.spec().path, ProbePath::Talos | ProbePath::Hypervisor);
         !own && observation.target.node().is_some_and(|node| self.model.stalled.contains(node))
     }
 
-    fn perform(&mut self, deed: &Deed) -> (Duration, Outcome) {
+    fn perform(&mut self, deed: &Deed) -> (Duration, StepOutcome) {
         let now = self.now;
         let hidden = self.model.isolated || self.model.hidden.contains(&deed.node);
-        if let Action::Vm { deed: what, .. } = &deed.action {
+        if let Action::Vm { operation: what, .. } = &deed.action {
             return self.model.order_beneath(&deed.node, *what);
         }
         let deed = &Deed { node: self.model.reached(&deed.node).clone(), ..deed.clone() };
         let Some(node) = self.model.nodes.get_mut(&deed.node).filter(|node| node.executes() && !hidden) else {
             let why = format!("cannot dial {}: connect-timeout", deed.node);
-            return (Duration::from_secs(1), Outcome::Failed(why));
+            return (Duration::from_secs(1), StepOutcome::Failed(why));
         };
         let refuses_us = node.ills.refuses_us;
-        let refused = || (Duration::from_millis(5), Outcome::Refused("PermissionDenied: not authorized".to_owned()));
+        let refused =
+            || (Duration::from_millis(5), StepOutcome::Refused("PermissionDenied: not authorized".to_owned()));
         match &deed.action {
-            Action::CollectEvidence => (Duration::from_millis(200), Outcome::Done("collected".to_owned())),
+            Action::CollectEvidence => (Duration::from_millis(200), StepOutcome::Done("collected".to_owned())),
             Action::ReclaimSpace { .. } | Action::MoveLeader { .. } if self.talos_alone => {
-                (Duration::ZERO, Outcome::Failed("no credential for etcd is configured".to_owned()))
+                (Duration::ZERO, StepOutcome::Failed("no credential for etcd is configured".to_owned()))
             }
             // defib asks each member directly, with its own credential for etcd.
             Action::ReclaimSpace { .. } => self.reclaim_space(),
             Action::MoveLeader { to, .. } => self.model.etcd.hand_over(&deed.node, to.as_ref()),
             Action::ReplaceMember { .. } => {
                 let why = "the model's members lose no data and are never removed";
-                (Duration::from_millis(5), Outcome::Failed(why.to_owned()))
+                (Duration::from_millis(5), StepOutcome::Failed(why.to_owned()))
             }
             _ if refuses_us => refused(),
             // The kubelet runs in a container, too.
             Action::RestartService { .. } | Action::StartService { .. } | Action::RestartContainer { .. }
                 if node.ills.runtime_hangs =>
             {
-                (Duration::from_secs(15), Outcome::Failed("the container runtime does not answer".to_owned()))
+                (Duration::from_secs(15), StepOutcome::Failed("the container runtime does not answer".to_owned()))
             }
             Action::RestartService { .. } if std::mem::take(&mut self.cuts_next) => {
                 node.leave_kubelet_stopped(now);
-                (RESTARTS_WITHIN / 2, Outcome::Unknown("no clear answer: reset".to_owned()))
+                (RESTARTS_WITHIN / 2, StepOutcome::Unknown("no clear answer: reset".to_owned()))
             }
             Action::RestartService { service: RestartableService::Kubelet, .. } => {
                 node.restart_kubelet(now);
                 self.restarts.retain(|(_, until)| *until > now);
                 self.restarts.push((deed.node.clone(), now + RESTARTS_WITHIN));
-                (RESTARTS_WITHIN, Outcome::Done("restarted".to_owned()))
+                (RESTARTS_WITHIN, StepOutcome::Done("restarted".to_owned()))
             }
             Action::StartService { service: RestartableService::Kubelet, .. } => {
                 if !node.kubelet.runs() {
                     node.restart_kubelet(now);
                 }
-                (Duration::from_millis(300), Outcome::Done("started".to_owned()))
+                (Duration::from_millis(300), StepOutcome::Done("started".to_owned()))
             }
             Action::RestartContainer { container, .. } => {
                 let (process, listed) = match container {
@@ -304,43 +317,44 @@ impl World {
                 };
                 if !listed || matches!(process, Process::Dead(_)) {
                     let why = format!("no container {} runs", container.name());
-                    return (Duration::from_millis(200), Outcome::Failed(why));
+                    return (Duration::from_millis(200), StepOutcome::Failed(why));
                 }
                 match container {
                     RestartableContainer::KubeApiserver => node.kill_apiserver(now),
                     RestartableContainer::KubeVip => node.kill_vip_agent(now),
                 }
-                (Duration::from_secs(1), Outcome::Done("stopped".to_owned()))
+                (Duration::from_secs(1), StepOutcome::Done("stopped".to_owned()))
             }
-            Action::Vm { deed: what, .. } => self.model.order_beneath(&deed.node, *what),
+            Action::Vm { operation: what, .. } => self.model.order_beneath(&deed.node, *what),
             Action::RebootNode { .. } => {
                 node.reboot(now);
-                (Duration::from_millis(300), Outcome::Done("boots".to_owned()))
+                (Duration::from_millis(300), StepOutcome::Done("boots".to_owned()))
             }
         }
     }
 
     /// Every member must answer defib and follow a leader. Then no database is full any more.
-    fn reclaim_space(&mut self) -> (Duration, Outcome) {
+    fn reclaim_space(&mut self) -> (Duration, StepOutcome) {
         let mute = |name: &&NodeName| self.model.hidden.contains(*name) || !self.model.etcd.serves(name);
         if let Some(name) = self.model.nodes.keys().find(mute) {
             let why = format!("{name} does not answer: response-timeout; so far: nothing was changed");
-            return (Duration::from_secs(5), Outcome::Failed(why));
+            return (Duration::from_secs(5), StepOutcome::Failed(why));
         }
         self.model.nodes.values_mut().for_each(|node| node.ills.no_space = false);
-        (Duration::from_secs(20), Outcome::Done("compacted, defragmented, disarmed".to_owned()))
+        (Duration::from_secs(20), StepOutcome::Done("compacted, defragmented, disarmed".to_owned()))
     }
 
-    fn put(&mut self, at: Tick, item: Item) {
+    fn put(&mut self, at: MonotonicTime, item: Item) {
         self.numbered += 1;
         self.agenda.insert((at, self.numbered), item);
     }
 }
 
 /// Every probe that the settings allow.
-fn probes(cluster: &ClusterId, settings: &Settings) -> Vec<(Target, ProbeKind)> {
+fn probes(cluster: &ClusterId, settings: &FleetSettings) -> Vec<(ProbeTarget, ProbeKind)> {
     let Some(known) = settings.clusters.get(cluster) else { return Vec::new() };
     let of = |&kind: &ProbeKind| kind.targets(cluster, &known.nodes).into_iter().map(move |target| (target, kind));
-    let canaries = settings.canaries.iter().map(|address| (Target::Canary(address.clone()), ProbeKind::Canary));
-    known.sources.iter().flat_map(of).chain(canaries).collect()
+    let canaries =
+        settings.network_checks.iter().map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
+    known.enabled_probes.iter().flat_map(of).chain(canaries).collect()
 }

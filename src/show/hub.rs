@@ -13,9 +13,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use defib_base::clock::Clock;
-use defib_engine::command::{Ask, Command, Reply};
-use defib_engine::settings::Mode;
-use defib_engine::status::Status;
+use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand};
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::ClusterStatus;
 use defib_journal::{NewRecord, Notice, Seen};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
@@ -53,7 +53,7 @@ pub enum HubError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settled {
     /// Whether it may act.
-    pub mode: Mode,
+    pub mode: OperatingMode,
     /// The clusters that it watches.
     pub watched: Vec<Watched>,
     /// Why there is no journal, in which case defib never acts. `None`: there is one.
@@ -70,9 +70,9 @@ pub struct Settled {
 #[derive(Debug)]
 pub struct Question {
     /// The command.
-    pub command: Command,
+    pub command: OperatorCommand,
     /// Where the answer goes. The sender of the command may be gone.
-    pub answer: oneshot::Sender<Reply>,
+    pub answer: oneshot::Sender<CommandReply>,
     /// The permit of a preview. It is free again when the loop takes the preview, not when its sender disconnects.
     place: Option<OwnedSemaphorePermit>,
 }
@@ -83,7 +83,7 @@ pub struct Reload {
     /// Who asked for it.
     pub by: String,
     /// Where the answer goes. The sender of the request may be gone.
-    pub answer: oneshot::Sender<Reply>,
+    pub answer: oneshot::Sender<CommandReply>,
 }
 
 /// Connects the loop with its readers. The loop has one end, and the listeners share the other.
@@ -107,7 +107,7 @@ pub struct Hub {
 
 #[derive(Debug, Default)]
 struct Board {
-    shown: BTreeMap<String, (u64, Arc<Status>)>,
+    shown: BTreeMap<String, (u64, Arc<ClusterStatus>)>,
     records: VecDeque<(u64, Arc<NewRecord>)>,
     /// The outages that people were told of, by cluster.
     told: BTreeMap<String, Told>,
@@ -179,9 +179,11 @@ impl Hub {
     ///
     /// # Errors
     /// [`HubError`]. If no answer came in time, the configuration may have been loaded.
-    pub async fn reload(&self, by: String) -> Result<Reply, HubError> {
+    pub async fn reload(&self, by: String) -> Result<CommandReply, HubError> {
         if self.reloads_asked.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
-            return Ok(Reply::Refused("this process loads no configuration while it runs; start it again".to_owned()));
+            return Ok(CommandReply::Refused(
+                "this process loads no configuration while it runs; start it again".to_owned(),
+            ));
         }
         let (answer, answered) = oneshot::channel();
         let whole = async {
@@ -210,7 +212,7 @@ impl Hub {
     }
 
     /// Shows a cluster's new status.
-    pub fn publish(&self, cluster: &str, status: &Status) {
+    pub fn publish(&self, cluster: &str, status: &ClusterStatus) {
         self.change(|board, revision| {
             board.shown.insert(cluster.to_owned(), (revision, Arc::new(status.clone())));
         });
@@ -235,7 +237,7 @@ impl Hub {
 
     /// The newest status with its revision; revision 0 if there is none yet.
     #[must_use]
-    pub fn latest(&self, cluster: &str) -> (u64, Option<Arc<Status>>) {
+    pub fn latest(&self, cluster: &str) -> (u64, Option<Arc<ClusterStatus>>) {
         let board = self.board();
         board.shown.get(cluster).map_or((0, None), |(revision, status)| (*revision, Some(Arc::clone(status))))
     }
@@ -314,7 +316,7 @@ impl Hub {
     pub fn verdict(&self) -> String {
         let settled = self.settled();
         let latest = settled.watched.iter().map(|watched| (watched, self.latest(&watched.name).1));
-        let level = |status: &Option<Arc<Status>>| status.as_deref().map_or(Level::Unknown, Level::of);
+        let level = |status: &Option<Arc<ClusterStatus>>| status.as_deref().map_or(Level::Unknown, Level::of);
         let worst = latest.rev().max_by_key(|(_, status)| level(status).urgency());
         worst.map_or_else(String::new, |(watched, status)| {
             let headline = api::headline(watched.about(settled.mode), status.as_deref());
@@ -345,14 +347,14 @@ impl Hub {
     ///
     /// # Errors
     /// [`HubError`]. If no answer came in time, the command may have been carried out.
-    pub async fn ask(&self, by: String, ask: Ask) -> Result<Reply, HubError> {
+    pub async fn ask(&self, by: String, ask: OperatorAction) -> Result<CommandReply, HubError> {
         let place = match ask {
-            Ask::Preview(_) => Arc::clone(&self.previews).acquire_owned().await.ok(),
+            OperatorAction::Preview(_) => Arc::clone(&self.previews).acquire_owned().await.ok(),
             _ => None,
         };
         let id = self.last_command.fetch_add(1, Ordering::Relaxed) + 1;
         let (answer, answered) = oneshot::channel();
-        let question = Question { command: Command { id, by, ask }, answer, place };
+        let question = Question { command: OperatorCommand { id, by, kind: ask }, answer, place };
         self.asks.try_send(question).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => HubError::Full,
             mpsc::error::TrySendError::Closed(_) => HubError::Ended,
@@ -367,11 +369,11 @@ impl Hub {
 
 /// The loop's side: the answers that are still due, by the command's number.
 #[derive(Debug, Default)]
-pub struct Owed(BTreeMap<u64, oneshot::Sender<Reply>>);
+pub struct Owed(BTreeMap<u64, oneshot::Sender<CommandReply>>);
 
 impl Owed {
     /// Stores where the answer goes, and returns the command for the engine.
-    pub fn take(&mut self, question: Question) -> Command {
+    pub fn take(&mut self, question: Question) -> OperatorCommand {
         self.0.retain(|_, answer| !answer.is_closed());
         drop(question.place);
         self.0.insert(question.command.id, question.answer);
@@ -379,7 +381,7 @@ impl Owed {
     }
 
     /// Sends an answer. The sender of the command may be gone.
-    pub fn answer(&mut self, command: u64, reply: Reply) {
+    pub fn answer(&mut self, command: u64, reply: CommandReply) {
         if let Some(answer) = self.0.remove(&command) {
             let _ = answer.send(reply);
         }
@@ -398,15 +400,15 @@ mod tests {
         Hub::new(Clock::start(), settled)
     }
 
-    fn resume() -> Ask {
-        Ask::Resume { cluster: None }
+    fn resume() -> OperatorAction {
+        OperatorAction::Resume { cluster: None }
     }
 
     #[test]
     fn readers_see_the_newest_and_follow_from_where_they_were() {
         let (hub, _questions) = hub();
         assert_eq!((hub.revision(""), hub.latest("prod").0), (0, 0));
-        hub.publish("prod", &Status::default());
+        hub.publish("prod", &ClusterStatus::default());
         let seen = hub.revision("");
         for number in 0..RECORDS_MAX + 5 {
             hub.tell(&records::life(Body::Ending(Text { text: number.to_string() }), defib_engine::time::UnixMs(1)));
@@ -446,11 +448,11 @@ mod tests {
             let mut owed = Owed::default();
             let first = owed.take(questions.recv().await.unwrap());
             let second = owed.take(questions.recv().await.unwrap());
-            owed.answer(second.id, Reply::Done(second.by));
-            owed.answer(first.id, Reply::Done(first.by));
+            owed.answer(second.id, CommandReply::Done(second.by));
+            owed.answer(first.id, CommandReply::Done(first.by));
         };
         let (a, b, ()) = tokio::join!(hub.ask("a".into(), resume()), hub.ask("b".into(), resume()), answering);
-        assert_eq!((a, b), (Ok(Reply::Done("a".into())), Ok(Reply::Done("b".into()))));
+        assert_eq!((a, b), (Ok(CommandReply::Done("a".into())), Ok(CommandReply::Done("b".into()))));
     }
 
     #[tokio::test]
@@ -460,7 +462,7 @@ mod tests {
         let mut reading = tokio::task::JoinSet::new();
         for _ in 0..2 * ASKS_MAX {
             let hub = Arc::clone(&hub);
-            let ask = Ask::Preview(defib_engine::command::Recover::default());
+            let ask = OperatorAction::Preview(defib_engine::command::RecoveryRequest::default());
             let reader = reading.spawn(async move { hub.ask("a".into(), ask).await });
             tokio::task::yield_now().await;
             // A client that disconnects does not free a place for the next one.
@@ -469,13 +471,13 @@ mod tests {
         assert_eq!(questions.len(), PREVIEWS_MAX);
         let answering = async {
             for _ in 0..PREVIEWS_MAX {
-                assert!(matches!(questions.recv().await.unwrap().command.ask, Ask::Preview(_)));
+                assert!(matches!(questions.recv().await.unwrap().command.kind, OperatorAction::Preview(_)));
             }
             let pause = questions.recv().await.unwrap();
-            let _ = pause.answer.send(Reply::Done("paused".into()));
+            let _ = pause.answer.send(CommandReply::Done("paused".into()));
         };
         let (paused, ()) = tokio::join!(biased; hub.ask("b".into(), resume()), answering);
-        assert_eq!(paused, Ok(Reply::Done("paused".into())));
+        assert_eq!(paused, Ok(CommandReply::Done("paused".into())));
     }
 
     #[tokio::test]

@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use defib_engine::event::Event;
-use defib_engine::finding::Subject;
-use defib_engine::ledger::LimitUse;
-use defib_engine::observation::{ClusterId, Facts, Observation, Path, ProbeKind, Seen, Snapshots, SpeaksFor, Target};
-use defib_engine::record::{Batch, Record, RunEnd};
-use defib_engine::status::Status;
+use defib_engine::event::EngineEvent;
+use defib_engine::finding::FindingSubject;
+use defib_engine::ledger::LimitUsage;
+use defib_engine::observation::{
+    ClusterId, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeScope, ProbeTarget, SnapshotStatus,
+};
+use defib_engine::record::{JournalBatch, JournalRecord, RunOutcome};
+use defib_engine::status::ClusterStatus;
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
 
@@ -120,17 +122,17 @@ pub fn of_a_model() {
 }
 
 /// Counts events that go into the engine: probes, and suspicions between probes.
-pub fn taken(event: &Event) {
+pub fn taken(event: &EngineEvent) {
     match event {
         // It only reads defib's own memory, so it has no duration and never fails.
-        Event::Observed(observation) if observation.kind == ProbeKind::SafetyNets => {}
-        Event::Observed(observation) => observed(observation),
-        Event::Suspected { target, kind } => suspected(target, *kind),
+        EngineEvent::Observed(observation) if observation.kind == ProbeKind::SafetyNets => {}
+        EngineEvent::Observed(observation) => observed(observation),
+        EngineEvent::ConnectionLost { target, kind } => suspected(target, *kind),
         _ => {}
     }
 }
 
-fn suspected(target: &Target, kind: ProbeKind) {
+fn suspected(target: &ProbeTarget, kind: ProbeKind) {
     let cluster = target.cluster().cloned().unwrap_or_default();
     counter!(SUSPICIONS, "cluster" => cluster, "target" => target.to_string(), "kind" => kind.name()).increment(1);
 }
@@ -139,29 +141,31 @@ fn observed(observation: &Observation) {
     let kind = observation.kind.name();
     let cluster = observation.target.cluster().cloned().unwrap_or_default();
     let target = observation.target.to_string();
-    let outcome = match &observation.seen {
-        Seen::Healthy(_) => "healthy",
-        Seen::Unknown(_) => "unknown",
-        Seen::Unhealthy(failure) => failure.name(),
+    let outcome = match &observation.outcome {
+        ProbeOutcome::Healthy(_) => "healthy",
+        ProbeOutcome::Unknown(_) => "unknown",
+        ProbeOutcome::Unhealthy(failure) => failure.name(),
     };
-    if let Seen::Healthy(Facts::Snapshots(Snapshots { newest: Some(newest), .. })) = &observation.seen {
-        gauge!(SNAPSHOT_AT, "cluster" => cluster.clone()).set(newest.at.0 as f64 / 1000.0);
+    if let ProbeOutcome::Healthy(ProbeData::Snapshots(SnapshotStatus { newest: Some(newest), .. })) =
+        &observation.outcome
+    {
+        gauge!(SNAPSHOT_AT, "cluster" => cluster.clone()).set(newest.taken_at.0 as f64 / 1000.0);
         gauge!(SNAPSHOT_BYTES, "cluster" => cluster.clone()).set(newest.bytes as f64);
     }
-    if let Seen::Healthy(Facts::HypervisorHost(host)) = &observation.seen {
+    if let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = &observation.outcome {
         for (name, percent) in [(HOST_MEMORY, host.memory_percent()), (HOST_CPU, host.cpu_percent)] {
             let gauge = gauge!(name, "cluster" => cluster.clone(), "host" => host.name.clone());
             gauge.set(percent.unwrap_or(f64::NAN));
         }
     }
-    let took = observation.at.since(observation.sent).as_secs_f64();
-    if is_full() && observation.path != Path::Watch {
+    let took = observation.finished_at.since(observation.sent_at).as_secs_f64();
+    if is_full() && observation.path != ProbePath::Watch {
         timed(&[("cluster", cluster.clone()), ("target", target.clone()), ("kind", kind.to_owned())], took);
     }
     // A refused connection is fast, but not healthy.
-    let took = if matches!(observation.seen, Seen::Healthy(_)) { took } else { f64::NAN };
+    let took = if matches!(observation.outcome, ProbeOutcome::Healthy(_)) { took } else { f64::NAN };
     // A host is asked once for all nodes on it, and a repeated answer took no time.
-    if observation.kind.spec().speaks_for != SpeaksFor::NodesOfHost && observation.path != Path::Watch {
+    if observation.kind.spec().scope != ProbeScope::NodesOfHost && observation.path != ProbePath::Watch {
         gauge!(DURATION, "cluster" => cluster.clone(), "target" => target.clone(), "kind" => kind).set(took);
     }
     // Never both: a sum would count each probe twice.
@@ -183,9 +187,9 @@ fn timed(labels: &[(&'static str, String); 3], seconds: f64) {
 }
 
 /// Counts the runs that ended in this batch.
-pub fn written(batch: &Batch) {
+pub fn written(batch: &JournalBatch) {
     for record in &batch.records {
-        if let Record::Run { state, .. } = record {
+        if let JournalRecord::Run { state, .. } = record {
             counter!(RUNS, "cluster" => batch.cluster.clone(), "state" => state.to_string()).increment(1);
         }
     }
@@ -212,9 +216,9 @@ struct Shown {
     /// The roots of the open incidents.
     roots: BTreeSet<&'static str>,
     /// What is left of the limits, and whether the journal answers. Without it, that is not known.
-    limits: Option<(Arc<[LimitUse]>, bool)>,
+    limits: Option<(Arc<[LimitUsage]>, bool)>,
     /// The playbooks that ran, each with its node or cluster.
-    ran: BTreeSet<(String, Subject)>,
+    ran: BTreeSet<(String, FindingSubject)>,
 }
 
 impl Gauges {
@@ -223,7 +227,7 @@ impl Gauges {
     pub fn keep(&mut self, watched: impl Fn(&ClusterId) -> bool) {
         let gone: Vec<ClusterId> = self.0.keys().filter(|cluster| !watched(cluster)).cloned().collect();
         for cluster in gone {
-            self.show(&cluster, &Status { store_answers: true, ..Status::default() });
+            self.show(&cluster, &ClusterStatus { journal_available: true, ..ClusterStatus::default() });
             for level in Level::ALL {
                 gauge!(STATE, "cluster" => cluster.clone(), "state" => level.name()).set(0.0);
             }
@@ -232,13 +236,13 @@ impl Gauges {
     }
 
     /// Updates the metrics of a cluster. Returns whether its state changed.
-    pub fn show(&mut self, cluster: &ClusterId, status: &Status) -> bool {
+    pub fn show(&mut self, cluster: &ClusterId, status: &ClusterStatus) -> bool {
         let shown = self.0.entry(cluster.clone()).or_default();
         let state = Level::of(status);
         let changed = shown.state.replace(state) != Some(state);
         if changed {
             // Prometheus's `increase` needs a first value to count from.
-            for end in RunEnd::ALL {
+            for end in RunOutcome::ALL {
                 counter!(RUNS, "cluster" => cluster.clone(), "state" => end.to_string()).increment(0);
             }
             for level in Level::ALL {
@@ -246,16 +250,16 @@ impl Gauges {
                 gauge!(STATE, "cluster" => cluster.clone(), "state" => level.name()).set(value);
             }
         }
-        gauge!(JOURNAL, "cluster" => cluster.clone()).set(if status.store_answers { 1.0 } else { 0.0 });
+        gauge!(JOURNAL, "cluster" => cluster.clone()).set(if status.journal_available { 1.0 } else { 0.0 });
         gauge!(ROUTE_DIRECT, "cluster" => cluster.clone()).set(if status.route.direct { 1.0 } else { 0.0 });
         let ready = u32::try_from(status.route.ready.len()).unwrap_or(u32::MAX);
         gauge!(ROUTE_READY, "cluster" => cluster.clone()).set(f64::from(ready));
-        let same = |(limits, known): &(Arc<[LimitUse]>, bool)| {
-            Arc::ptr_eq(limits, &status.limits) && *known == status.store_answers
+        let same = |(limits, known): &(Arc<[LimitUsage]>, bool)| {
+            Arc::ptr_eq(limits, &status.limits) && *known == status.journal_available
         };
         if !shown.limits.as_ref().is_some_and(same) {
             budgets(cluster, status, &mut shown.ran);
-            shown.limits = Some((Arc::clone(&status.limits), status.store_answers));
+            shown.limits = Some((Arc::clone(&status.limits), status.journal_available));
         }
         let findings = status.findings.iter().map(|finding| {
             (finding.key.rule.to_owned(), finding.key.subject.to_string(), finding.class.name().to_owned())
@@ -277,9 +281,9 @@ impl Gauges {
 }
 
 /// Shows which check blocks which playbook on which node.
-fn holds(cluster: &ClusterId, status: &Status, shown: &mut BTreeSet<Labels>) {
+fn holds(cluster: &ClusterId, status: &ClusterStatus, shown: &mut BTreeSet<Labels>) {
     let holds = status.decisions.iter().flat_map(|one| {
-        one.judgement.holds.iter().map(|hold| (one.playbook.clone(), one.node.clone(), hold.check.to_owned()))
+        one.check_results.blockers.iter().map(|hold| (one.playbook.clone(), one.node.clone(), hold.check.to_owned()))
     });
     replace(shown, holds.collect(), |(playbook, node, check), value| {
         let [playbook, node, check] = [playbook, node, check].map(String::clone);
@@ -289,14 +293,14 @@ fn holds(cluster: &ClusterId, status: &Status, shown: &mut BTreeSet<Labels>) {
 
 /// Shows what is left of a limit where a playbook ran. Everywhere else, the whole limit is left, which only
 /// [`full`] shows.
-fn budgets(cluster: &ClusterId, status: &Status, ran: &mut BTreeSet<(String, Subject)>) {
+fn budgets(cluster: &ClusterId, status: &ClusterStatus, ran: &mut BTreeSet<(String, FindingSubject)>) {
     let used = status.limits.iter().filter(|limit| limit.used > 0 || limit.exhausted || is_full());
     ran.extend(used.map(|limit| (limit.playbook.clone(), limit.subject.clone())));
     for limit in status.limits.iter().filter(|limit| ran.contains(&(limit.playbook.clone(), limit.subject.clone()))) {
         let labels =
             [("cluster", cluster.clone()), ("playbook", limit.playbook.clone()), ("scope", limit.subject.to_string())];
         // Without a journal, the use is unknown, so there is no value.
-        gauge!(BUDGET, &labels).set(if status.store_answers { f64::from(limit.left()) } else { f64::NAN });
+        gauge!(BUDGET, &labels).set(if status.journal_available { f64::from(limit.remaining()) } else { f64::NAN });
     }
 }
 
@@ -309,10 +313,10 @@ fn replace<T: Ord>(shown: &mut BTreeSet<T>, current: BTreeSet<T>, set: impl Fn(&
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::finding::{FindingKey, Subject};
+    use defib_engine::finding::{FindingKey, FindingSubject};
     use defib_engine::incident::Incident;
     use defib_engine::record::IncidentState;
-    use defib_engine::time::Tick;
+    use defib_engine::time::MonotonicTime;
 
     use super::*;
 
@@ -321,16 +325,16 @@ mod tests {
         let recorder = PrometheusBuilder::new().build_recorder();
         let incident = |rule, node: &str| Incident {
             id: "I-1".to_owned(),
-            opened: Tick(0),
-            root: FindingKey { rule, subject: Subject::Node(node.to_owned()) },
+            opened_at: MonotonicTime(0),
+            root: FindingKey { rule, subject: FindingSubject::Node(node.to_owned()) },
             findings: BTreeSet::new(),
             state: IncidentState::Open,
-            times: 1,
-            first: Tick(0),
+            open_count: 1,
+            first_opened_at: MonotonicTime(0),
         };
         let mut gauges = Gauges::default();
         let mut shown = |incidents| {
-            let status = Status { incidents, ..Status::default() };
+            let status = ClusterStatus { incidents, ..ClusterStatus::default() };
             metrics::with_local_recorder(&recorder, || gauges.show(&"prod".to_owned(), &status));
             let text = recorder.handle().render();
             let mut lines: Vec<String> =

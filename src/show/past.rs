@@ -10,7 +10,7 @@ mod state;
 use std::collections::BTreeMap;
 
 use defib_engine::finding::FindingKey;
-use defib_engine::record::{IncidentState, RunEnd};
+use defib_engine::record::{IncidentState, RunOutcome};
 use defib_journal::body::{self, Acted, Change, Command, Decision, Finding, Harm, Hold, Incident, Order, Route};
 use defib_journal::heirs::Heir;
 use defib_journal::{Body, Outcome, RecordRow, restore};
@@ -185,7 +185,7 @@ impl Past {
             _ if cluster.is_empty() => {}
             _ => {
                 let acted = match body {
-                    Body::Run(run) => run.end() != Some(RunEnd::Told),
+                    Body::Run(run) => run.end() != Some(RunOutcome::InstructionsIssued),
                     Body::Outcome(step) => !step.is_evidence(),
                     _ => false,
                 };
@@ -253,7 +253,9 @@ impl Cluster {
             }
             Body::Outcome(one) if one.is_evidence() => None,
             Body::Outcome(one) if matches!(one.outcome(), Some(Outcome::Done | Outcome::Unknown)) => Some(News::Acted),
-            Body::Run(one) if matches!(one.end(), Some(RunEnd::Failed | RunEnd::CameBack | RunEnd::CutOff)) => {
+            Body::Run(one)
+                if matches!(one.end(), Some(RunOutcome::Failed | RunOutcome::Recurred | RunOutcome::Interrupted)) =>
+            {
                 Some(News::Failed)
             }
             Body::Harm(_) => Some(News::NeedsPerson),

@@ -6,10 +6,10 @@ use defib::journal::recording::Keeper;
 use defib::journal::recording::Recorder;
 use defib::journal::{Body, Journal, NewRecord, WriteBatch};
 use defib::playbook::{self, SHIPPED, shipped};
-use defib_engine::record::{Batch, IncidentState, Record};
-use defib_engine::saved::Saved;
-use defib_engine::settings::Mode;
-use defib_engine::time::{Now, Tick, UnixMs};
+use defib_engine::record::{IncidentState, JournalBatch, JournalRecord};
+use defib_engine::saved::SavedState;
+use defib_engine::settings::OperatingMode;
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_model::Model;
 use defib_model::vip::Way;
 use defib_model::world::{self, CLUSTER, World};
@@ -85,19 +85,33 @@ fn scenarios() -> Vec<Vec<u8>> {
 fn recording() -> Vec<u8> {
     let folder = tempfile::tempdir().unwrap();
     let playbooks = playbook::load(&[("start-kubelet", shipped("start-kubelet").unwrap())], None).unwrap();
-    let settings = world::settings(1, Mode::Act, playbooks);
+    let settings = world::settings(1, OperatingMode::Act, playbooks);
     let mut world = World::new(&settings, Model::well(1, Way::KubeVip, 7), 7);
-    let now = |tick: u64| Now { mono: Tick(tick), wall: UnixMs(1_771_286_400_000 + i64::try_from(tick).unwrap()) };
-    let mut recorder = Recorder::new(&settings, &Saved::default(), now(0), true, Keeper::start(folder.path()).unwrap());
+    let now = |tick: u64| ClockReading {
+        mono: MonotonicTime(tick),
+        wall: UnixMs(1_771_286_400_000 + i64::try_from(tick).unwrap()),
+    };
+    let mut recorder =
+        Recorder::new(&settings, &SavedState::default(), now(0), true, Keeper::start(folder.path()).unwrap());
     let cluster = CLUSTER.to_owned();
     for second in 1..10 {
-        world.advance(Tick(second * 1_000), true).iter().for_each(|event| recorder.takes(event));
+        world.advance(MonotonicTime(second * 1_000), true).iter().for_each(|event| recorder.takes(event));
         recorder.turns(now(second * 1_000), std::iter::once(&cluster));
         if second == 3 {
             let (incident, text) = ("I-1".to_owned(), String::new());
-            let record =
-                Record::Incident { incident, state: IncidentState::Open, root: None, findings: Vec::new(), text };
-            recorder.wrote(&Batch { id: 1, cluster: cluster.clone(), records: vec![record], ..Batch::default() });
+            let record = JournalRecord::Incident {
+                incident,
+                state: IncidentState::Open,
+                root: None,
+                findings: Vec::new(),
+                text,
+            };
+            recorder.wrote(&JournalBatch {
+                id: 1,
+                cluster: cluster.clone(),
+                records: vec![record],
+                ..JournalBatch::default()
+            });
         }
     }
     drop(recorder);

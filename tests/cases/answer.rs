@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use defib::api::{Level, Sure};
-use defib_engine::diagnosis::{self, Rule};
-use defib_engine::finding::{Class, FindingKey, Layer};
-use defib_engine::status::{Finding, Status};
+use defib_engine::diagnosis::{self, DiagnosisRule};
+use defib_engine::finding::{FindingKey, Severity, StackLayer};
+use defib_engine::status::{ClusterStatus, Finding};
 use serde::{Deserialize, Serialize};
 
 /// What there is to say of a control plane.
@@ -104,7 +104,8 @@ impl Told {
     }
 
     fn cannot_tell(&self, key: &Key) -> bool {
-        let judged = self.hypervisor || diagnosis::rule(&key.0).is_none_or(|rule| rule.layer() != Layer::Host);
+        let judged =
+            self.hypervisor || diagnosis::find_rule(&key.0).is_none_or(|rule| rule.layer() != StackLayer::Host);
         self.unknown.contains(key) || !judged
     }
 }
@@ -118,7 +119,7 @@ pub(crate) fn tell(text: &str, credentials: &str) -> Result<Told, String> {
     let acts = stage.acts().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
     let open = |one: &Finding| (named(&one.key), one.explained_by.iter().map(named).collect());
     let not_configured = status.unknown.iter().filter(|unknown| unknown.is_not_configured());
-    let lacks_source = |rule: &&&Rule| rule.reads.first().is_some_and(|kind| !stage.has_source(*kind));
+    let lacks_source = |rule: &&&DiagnosisRule| rule.probe_kinds.first().is_some_and(|kind| !stage.has_source(*kind));
     Ok(Told {
         answer: Answer { state, root, node, acts },
         sure: Sure::of(status),
@@ -126,15 +127,15 @@ pub(crate) fn tell(text: &str, credentials: &str) -> Result<Told, String> {
         unknown: status.unknown.iter().map(|one| named(&one.key)).collect(),
         hypervisor: credentials.contains("hypervisor"),
         not_configured: not_configured.map(|unknown| named(&unknown.key)).collect(),
-        without_source: diagnosis::ALL.iter().filter(lacks_source).map(|rule| rule.name).collect(),
+        without_source: diagnosis::ALL_RULES.iter().filter(lacks_source).map(|rule| rule.name).collect(),
         has_credential: super::ALL.iter().any(|name| credentials.contains(name)),
     })
 }
 
-fn root(status: &Status) -> Option<&FindingKey> {
-    let risks = status.findings.iter().filter(|one| one.class == Class::Risk && one.explained_by.is_empty());
+fn root(status: &ClusterStatus) -> Option<&FindingKey> {
+    let risks = status.findings.iter().filter(|one| one.class == Severity::Risk && one.explained_by.is_empty());
     let first = || risks.min_by_key(|one| (one.layer, &one.key)).map(|one| &one.key);
-    status.worst().map(|incident| &incident.root).or_else(first)
+    status.worst_incident().map(|incident| &incident.root).or_else(first)
 }
 
 fn named(key: &FindingKey) -> Key {

@@ -3,8 +3,8 @@
 //! A cause that came first must be the root, however soon the machine stopped answering. A weakness that came after its
 //! supposed effect must never be.
 
-use defib_engine::diagnosis::map::{Link, link};
-use defib_engine::diagnosis::{self, Component, Rule};
+use defib_engine::diagnosis::map::{CausalLink, causal_link};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule};
 
 use super::Made;
 
@@ -40,13 +40,14 @@ pub(super) const JUDGES: [(&str, &str, bool); 4] = [
 
 /// The chains of one judge.
 pub(super) fn made(apart: &str, cause_first: bool) -> Vec<Made> {
-    let plants = || PLANTS.iter().filter_map(|(name, lines)| Some((diagnosis::rule(name)?, *lines)));
-    let chain = |(cause, planted): (&Rule, &[&str]), (effect, shown): (&Rule, &[&str])| {
+    let plants = || PLANTS.iter().filter_map(|(name, lines)| Some((diagnosis::find_rule(name)?, *lines)));
+    let chain = |(cause, planted): (&DiagnosisRule, &[&str]), (effect, shown): (&DiagnosisRule, &[&str])| {
         // A machine that does not answer shows no other effect.
-        let shows = effect.class.hurts() && cause.part != effect.part && cause.part != Component::Machine;
-        let how = link(cause, effect).filter(|_| shows)?;
+        let shows =
+            effect.class.is_failure() && cause.component != effect.component && cause.component != Component::Machine;
+        let how = causal_link(cause, effect).filter(|_| shows)?;
         // Without its part, nothing above it works, whichever was seen first.
-        if !cause_first && how == Link::Always {
+        if !cause_first && how == CausalLink::Always {
             return None;
         }
         let [(root, first), (other, second)] =
@@ -66,5 +67,5 @@ pub(super) fn made(apart: &str, cause_first: bool) -> Vec<Made> {
 
 #[test]
 fn every_plant_is_a_finding() {
-    assert_eq!(Vec::from_iter(PLANTS.iter().filter(|(name, _)| diagnosis::rule(name).is_none())), [&PLANTS[0]; 0]);
+    assert_eq!(Vec::from_iter(PLANTS.iter().filter(|(name, _)| diagnosis::find_rule(name).is_none())), [&PLANTS[0]; 0]);
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use defib_engine::diagnosis::{self, Place};
+use defib_engine::diagnosis::{self, TemplateVars};
 
 /// A text that begins with one of these is a command.
 pub(crate) const PROGRAMS: [&str; 25] = [
@@ -70,18 +70,18 @@ pub(crate) fn all() -> BTreeMap<String, String> {
     };
     for address in ["127.0.0.1", "::1", "localhost"] {
         let (at, both) = (Some(address), format!("{address},{address}"));
-        let place = Place {
+        let place = TemplateVars {
             node: Some("cp1"),
             address: at,
             addresses: Some(&both),
             ready: at,
             holder: at,
             vip: at,
-            ..Place::default()
+            ..TemplateVars::default()
         };
-        for rule in diagnosis::ALL {
-            for step in rule.next.iter().chain(rule.without_talos) {
-                quoted(&place.fill(step), '`').for_each(|text| add(text, address, rule.name));
+        for rule in diagnosis::ALL_RULES {
+            for step in rule.next_steps.iter().chain(rule.non_talos_steps) {
+                quoted(&place.render(step), '`').for_each(|text| add(text, address, rule.name));
             }
         }
     }

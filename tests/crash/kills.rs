@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use defib::clock::BootTime;
 use defib::journal::{IntentRow, Journal, NewRecord, WriteBatch, records, restore};
-use defib_engine::record::{Order, Record};
+use defib_engine::record::{JournalRecord, RecordedCommand};
 use defib_engine::time::UnixMs;
 
 use super::BASE_MS;
@@ -48,7 +48,7 @@ fn as_writer() {
             _ => {}
         }
     }
-    let reason = saved.pauses.get("prod").map_or(0, |pause| pause.what.reason.parse::<u64>().unwrap());
+    let reason = saved.pauses.get("prod").map_or(0, |pause| pause.value.reason.parse::<u64>().unwrap());
     assert!(reason >= paused, "pause {paused} was durable, the newest is {reason}");
 
     let mut note = std::fs::OpenOptions::new().append(true).create(true).open(&answered_in).unwrap();
@@ -68,11 +68,14 @@ fn as_writer() {
             ..IntentRow::default()
         };
         let (until, reason) = (UnixMs(BASE_MS + 3_600_000), number.to_string());
-        let pause = Record::Command { by: "kim".to_owned(), order: Order::Pause { reason, until, all: false } };
+        let pause = JournalRecord::Command {
+            operator: "kim".to_owned(),
+            command: RecordedCommand::Pause { reason, until, all_clusters: false },
+        };
         let pause: NewRecord = records::row(&pause, "prod", UnixMs(BASE_MS), Some(&now()));
         let ended = records::ended(
             &defib_engine::record::StepId(format!("prod/{run}/1")),
-            &defib_engine::record::Outcome::Done("restarted".to_owned()),
+            &defib_engine::record::StepOutcome::Done("restarted".to_owned()),
             UnixMs(BASE_MS),
         );
         append(&opened.journal, WriteBatch { intents: vec![intent], ..WriteBatch::default() });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use defib::clock::Clock;
 use defib::config;
 use defib::observe::Observer;
-use defib_engine::observation::{EtcdMetrics, Facts, ProbeKind, Seen, TalosMachine, Target};
+use defib_engine::observation::{EtcdMetrics, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, TalosMachine};
 use defib_lab::Node;
 use defib_lab::fault::Fault;
 use defib_lab::layout::ETCD_QUOTA_BYTES;
@@ -22,7 +22,7 @@ const SLOW_FSYNC_S: f64 = 0.1;
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// What one probe of the lab's own configuration sees, with other figures' places for etcd where they are given.
-async fn ask(stage: &Stage, node: Node, kind: ProbeKind, metrics: Option<config::EtcdMetrics>) -> Facts {
+async fn ask(stage: &Stage, node: Node, kind: ProbeKind, metrics: Option<config::EtcdMetrics>) -> ProbeData {
     let mut config = config::read(&stage.lab.layout().config()).unwrap();
     for cluster in &mut config.clusters {
         cluster.etcd_metrics = metrics.or(cluster.etcd_metrics);
@@ -30,26 +30,26 @@ async fn ask(stage: &Stage, node: Node, kind: ProbeKind, metrics: Option<config:
     let canaries: [SocketAddr; 0] = [];
     let observer = Observer::new(&config.clusters, &canaries, Clock::start());
     let target = match kind {
-        ProbeKind::Credentials => Target::Own(config.clusters[0].name.clone()),
-        _ => Target::Node(config.clusters[0].name.clone(), node.to_string()),
+        ProbeKind::Credentials => ProbeTarget::Local(config.clusters[0].name.clone()),
+        _ => ProbeTarget::Node(config.clusters[0].name.clone(), node.to_string()),
     };
     let observation = observer.probe(&target, kind).await;
-    match observation.seen {
-        Seen::Healthy(facts) => facts,
+    match observation.outcome {
+        ProbeOutcome::Healthy(facts) => facts,
         other => panic!("{} of {node}: {other:?}", kind.name()),
     }
 }
 
 async fn metrics(stage: &Stage, node: Node) -> EtcdMetrics {
     match ask(stage, node, ProbeKind::EtcdMetrics, None).await {
-        Facts::EtcdMetrics(metrics) => *metrics,
+        ProbeData::EtcdMetrics(metrics) => *metrics,
         other => panic!("{other:?}"),
     }
 }
 
 pub(crate) async fn machine(stage: &Stage, node: Node) -> TalosMachine {
     match ask(stage, node, ProbeKind::TalosMachine, None).await {
-        Facts::TalosMachine(machine) => *machine,
+        ProbeData::TalosMachine(machine) => *machine,
         other => panic!("{other:?}"),
     }
 }
@@ -74,12 +74,12 @@ pub(crate) fn seen(stage: &Stage) {
 
             // The same in the clear, on the port of its own.
             let clear = config::EtcdMetrics { tls: false, port: 2381 };
-            let Facts::EtcdMetrics(clear) = ask(stage, node, ProbeKind::EtcdMetrics, Some(clear)).await else {
+            let ProbeData::EtcdMetrics(clear) = ask(stage, node, ProbeKind::EtcdMetrics, Some(clear)).await else {
                 panic!("no figures")
             };
             assert_eq!((clear.process_start_s, clear.quota_bytes), (told.process_start_s, told.quota_bytes));
 
-            let Facts::EtcdMembers(list) = ask(stage, node, ProbeKind::EtcdMembers, None).await else {
+            let ProbeData::EtcdMembers(list) = ask(stage, node, ProbeKind::EtcdMembers, None).await else {
                 panic!("no list")
             };
             let mut names: Vec<&str> = list.members.iter().map(|member| member.name.as_str()).collect();
@@ -96,7 +96,7 @@ pub(crate) fn seen(stage: &Stage) {
             assert!(filesystem.mounted_on == "/var" && filesystem.size_bytes > 1 << 30, "{told:?}");
             assert!(0 < filesystem.available_bytes && filesystem.available_bytes < filesystem.size_bytes, "{told:?}");
             assert_eq!(told.watchdog, Some(false), "nobody told this Talos to feed one");
-            let Facts::TalosDmesg(log) = ask(stage, node, ProbeKind::TalosDmesg, None).await else {
+            let ProbeData::TalosDmesg(log) = ask(stage, node, ProbeKind::TalosDmesg, None).await else {
                 panic!("no kernel log")
             };
             assert!(log.oom_kills.len() <= 64, "{log:?}");
@@ -104,14 +104,14 @@ pub(crate) fn seen(stage: &Stage) {
             assert!(offset <= told.clock_uncertainty_ms + 1, "one machine has one clock: {told:?}");
         }
         assert_eq!(leaders, 1);
-        let Facts::Credentials(own) = ask(stage, Node::Cp1, ProbeKind::Credentials, None).await else {
+        let ProbeData::Credentials(own) = ask(stage, Node::Cp1, ProbeKind::Credentials, None).await else {
             panic!("no credentials")
         };
-        let what: Vec<&str> = own.iter().map(|one| one.what.as_str()).collect();
+        let what: Vec<&str> = own.iter().map(|one| one.purpose.as_str()).collect();
         assert_eq!(what, ["kubernetes", "etcd", "talos"]);
         assert!(own.iter().all(|one| one.not_after.is_some() && one.problem.is_none()), "{own:?}");
         assert_eq!(own[2].groups, ["os:operator"], "the role stands in the certificate");
-        assert!(own.iter().all(|one| !one.names_vip), "{own:?}");
+        assert!(own.iter().all(|one| !one.uses_vip), "{own:?}");
     });
 }
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use defib_engine::diagnosis;
-use defib_engine::finding::Class;
+use defib_engine::finding::Severity;
 use defib_lab::{Fault, Node};
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ const MINUTES: u64 = 2;
 
 /// What was ever said to be wrong. Advice is for quiet days.
 fn accusations(daemon: &Daemon) -> Vec<String> {
-    let is_advice = |name: &str| diagnosis::rule(name).is_some_and(|rule| rule.class == Class::Advice);
+    let is_advice = |name: &str| diagnosis::find_rule(name).is_some_and(|rule| rule.class == Severity::Advice);
     let records = daemon.records("finding");
     let raised = records.iter().map(|row| &row.json).filter(|body| body["change"] == "raised");
     raised.filter(|body| !body["finding"].as_str().is_some_and(is_advice)).map(Value::to_string).collect()

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use defib::client::talos::Talos;
-use defib_engine::observation::Container;
+use defib_engine::observation::PodContainer;
 use defib_lab::{Fault, Node, Part};
 
 use crate::scraped::Prometheus;
 use crate::support::{Config, Stage, await_that};
 use crate::wire::{WITHIN, leave_kubelet_stopped, soon, talos};
 
-async fn apiserver(talos: &Talos) -> Option<Container> {
+async fn apiserver(talos: &Talos) -> Option<PodContainer> {
     let containers = talos.containers(WITHIN).await.ok()?;
     containers.into_iter().find(|one| one.name == "kube-apiserver" && one.running)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use defib_engine::diagnosis::{self, Place, Rule};
+use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
 use defib_lab::Node;
 use defib_lab::layout::VIP;
 
@@ -25,7 +25,11 @@ pub(crate) fn on_talos(stage: &Stage) {
     ];
     let reads = |line: &str| reads.iter().any(|words| line.contains(words)) || line.ends_with("service kubelet");
     // Only a node without its configuration answers to `--insecure`.
-    run(stage, |rule| rule.next, |line| reads(line) && !line.contains("scheduler") && !line.contains("--insecure"));
+    run(
+        stage,
+        |rule| rule.next_steps,
+        |line| reads(line) && !line.contains("scheduler") && !line.contains("--insecure"),
+    );
 }
 
 /// As on kubeadm. Here etcd is no container, and there is neither a scheduler nor a container of kube-vip.
@@ -35,27 +39,27 @@ pub(crate) fn without_talos(stage: &Stage) {
     let wanted = |line: &str| {
         reads.iter().any(|words| line.starts_with(words)) && !absent.iter().any(|name| line.contains(name))
     };
-    run(stage, |rule| rule.without_talos, wanted);
+    run(stage, |rule| rule.non_talos_steps, wanted);
 }
 
-fn run(stage: &Stage, steps: fn(&Rule) -> &'static [&'static str], wanted: impl Fn(&str) -> bool) {
+fn run(stage: &Stage, steps: fn(&DiagnosisRule) -> &'static [&'static str], wanted: impl Fn(&str) -> bool) {
     let (layout, all) = (stage.lab.layout(), Node::ALL.map(|node| node.address().to_string()));
     let (own, addresses, vip) = (Some(all[0].as_str()), all.join(","), VIP.to_string());
-    let place = Place {
+    let place = TemplateVars {
         node: Some("cp1"),
         address: own,
         addresses: Some(&addresses),
         ready: own,
         holder: own,
         vip: Some(&vip),
-        ..Place::default()
+        ..TemplateVars::default()
     };
     let containers = stage.in_ops(async || talos(stage, Node::Cp1, "reader").containers(WITHIN).await.unwrap());
     let one = containers.iter().find(|one| one.name == "kube-apiserver" && one.running).unwrap();
     let id = format!("-k {}:{}:{}", one.pod, one.name, &one.id[..12]);
     let filled =
-        |step: &&str| place.fill(step).replace("ADDRESS", &all[0]).replace("OTHER", &all[1]).replace("-k ID", &id);
-    let steps: Vec<String> = diagnosis::ALL.iter().flat_map(|rule| steps(rule)).map(filled).collect();
+        |step: &&str| place.render(step).replace("ADDRESS", &all[0]).replace("OTHER", &all[1]).replace("-k ID", &id);
+    let steps: Vec<String> = diagnosis::ALL_RULES.iter().flat_map(|rule| steps(rule)).map(filled).collect();
     let lines: BTreeSet<&str> =
         steps.iter().flat_map(|step| step.split('`').skip(1).step_by(2)).filter(|line| wanted(line)).collect();
     assert!(lines.len() > 5, "{lines:?}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use defib::client::Trouble;
 use defib::client::talos::ActError;
 use defib_engine::action::RebootMode;
-use defib_engine::observation::Why;
+use defib_engine::observation::UnknownCause;
 use defib_lab::Node;
 use defib_lab::fault::{Fault, Kind};
 
@@ -51,7 +51,7 @@ pub(crate) fn by_the_call(stage: &Stage) {
     let (before, earlier) = (booted(stage), calls(stage, node).len());
     stage.in_ops(async || {
         let error = talos(stage, node, "reader").reboot(RebootMode::Default, soon(), WITHIN).await.unwrap_err();
-        assert!(matches!(&error, ActError::Refused(Trouble::Unknown(Why::Unauthorized(_)))), "{error:?}");
+        assert!(matches!(&error, ActError::Refused(Trouble::Unknown(UnknownCause::Unauthorized(_)))), "{error:?}");
         let actor = talos(stage, node, "lab").reboot(RebootMode::Powercycle, soon(), WITHIN).await.unwrap();
         assert!(!actor.is_empty());
     });

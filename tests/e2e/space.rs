@@ -10,7 +10,7 @@ use defib::client::channel::Held;
 use defib::client::kept::Kept;
 use defib::client::tls::Files;
 use defib::config;
-use defib_engine::observation::Failure;
+use defib_engine::observation::ProbeFailure;
 use defib_lab::Node;
 use etcd_client::{Channel, Client, Error};
 use tonic::Status;
@@ -81,7 +81,7 @@ pub(crate) fn is_reclaimed(stage: &Stage) {
         let store = Store::of(stage, Node::Cp1);
         for _ in 0..WRITES_MAX {
             if let Err(refused) = store.put(VALUE_BYTES).await {
-                assert!(matches!(&refused, Trouble::Failed(Failure::Status { .. })), "{refused}");
+                assert!(matches!(&refused, Trouble::Failed(ProbeFailure::Status { .. })), "{refused}");
                 assert!(refused.to_string().contains("space exceeded"), "{refused}");
                 let (alarms, size) = store.alarms_and_size().await;
                 assert!(alarms > 0);

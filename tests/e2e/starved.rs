@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use defib_engine::diagnosis;
-use defib_engine::finding::Class;
+use defib_engine::finding::Severity;
 use defib_lab::{Fault, Lab};
 
 use crate::daemon::fetch;
@@ -51,7 +51,7 @@ impl Drop for Starved<'_> {
 /// days.
 fn accusations(daemon: &Daemon) -> BTreeMap<String, String> {
     let counts = |name: &str| {
-        name != "observer-overloaded" && diagnosis::rule(name).is_none_or(|rule| rule.class != Class::Advice)
+        name != "observer-overloaded" && diagnosis::find_rule(name).is_none_or(|rule| rule.class != Severity::Advice)
     };
     let records = daemon.records("finding");
     let raised = records.iter().map(|row| &row.json).filter(|body| body["change"] == "raised");

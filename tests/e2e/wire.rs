@@ -10,8 +10,10 @@ use defib::client::talos::{ActError, Credential, Talos};
 use defib::clock::Clock;
 use defib::config;
 use defib::observe::{Observer, run};
-use defib_engine::event::Event;
-use defib_engine::observation::{CONTROLLER_MANAGER, Facts, Failure, Path, Seen, Stage as Phase, Why};
+use defib_engine::event::EngineEvent;
+use defib_engine::observation::{
+    CONTROLLER_MANAGER, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage as Phase, UnknownCause,
+};
 use defib_lab::layout::TALOS_PORT;
 use defib_lab::{Fault, Node, Part};
 use nix::sys::signal::Signal;
@@ -50,7 +52,7 @@ pub(crate) fn reader_may_not_restart(stage: &Stage) {
     let before = stage.changes();
     stage.in_ops(async || {
         let error = talos(stage, Node::Cp1, "reader").restart_service("kubelet", soon(), WITHIN).await.unwrap_err();
-        assert!(matches!(&error, ActError::Refused(Trouble::Unknown(Why::Unauthorized(_)))), "{error:?}");
+        assert!(matches!(&error, ActError::Refused(Trouble::Unknown(UnknownCause::Unauthorized(_)))), "{error:?}");
     });
     let calls = stage.lab.call_log(Node::Cp1).unwrap();
     let denied = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
@@ -63,7 +65,7 @@ pub(crate) fn etcd_is_not_restarted(stage: &Stage) {
         let error = talos(stage, Node::Cp1, "lab").restart_service("etcd", soon(), WITHIN).await.unwrap_err();
         // Talos says it with the code Unknown, as a restart that failed half-way: only the text proves that nothing was
         // done.
-        let ActError::Refused(Trouble::Failed(Failure::Status { detail, .. })) = &error else {
+        let ActError::Refused(Trouble::Failed(ProbeFailure::Status { detail, .. })) = &error else {
             panic!("{error:?}");
         };
         assert!(detail.contains(r#"service "etcd" doesn't support restart operation via API"#), "{detail}");
@@ -95,7 +97,8 @@ pub(crate) fn stranger(stage: &Stage) {
         // The alert may be overtaken by the reset of the connection that it ends.
         let refused = matches!(
             &error,
-            Trouble::Unknown(Why::Unauthorized(_)) | Trouble::Failed(Failure::Tls { .. } | Failure::Reset)
+            Trouble::Unknown(UnknownCause::Unauthorized(_))
+                | Trouble::Failed(ProbeFailure::Tls { .. } | ProbeFailure::Reset)
         );
         assert!(refused, "{error:?}");
     });
@@ -203,7 +206,7 @@ pub(crate) fn etcd_through_talos(stage: &Stage) {
         stage.lab.break_(fault).unwrap();
     }
     stage.in_ops(async || {
-        let silent = Trouble::Failed(Failure::Timeout(Phase::Response));
+        let silent = Trouble::Failed(ProbeFailure::Timeout(Phase::Response));
         let of_hung = talos(stage, Node::Cp2, "reader");
         assert_eq!(of_hung.etcd_status(Duration::from_secs(2)).await, Err(silent.clone()));
         assert_eq!(of_hung.etcd_members(Duration::from_secs(2)).await, Err(silent));
@@ -212,7 +215,7 @@ pub(crate) fn etcd_through_talos(stage: &Stage) {
         let since = std::time::Instant::now();
         loop {
             let error = left.etcd_members(within).await.unwrap_err();
-            if matches!(&error, Trouble::Failed(Failure::Status { code: 2, detail }) if detail == "etcdserver: no leader") {
+            if matches!(&error, Trouble::Failed(ProbeFailure::Status { code: 2, detail }) if detail == "etcdserver: no leader") {
                 break;
             }
             assert!(since.elapsed() < Duration::from_secs(60), "{error:?}");
@@ -234,18 +237,21 @@ pub(crate) fn a_watch_reports_a_dead_container(stage: &Stage) {
         let seen = async {
             let mut killed = None;
             while let Some(event) = events.recv().await {
-                let Event::Observed(seen) = event else { continue };
-                let Seen::Healthy(Facts::TalosContainers(all)) = &seen.seen else { continue };
+                let EngineEvent::Observed(seen) = event else { continue };
+                let ProbeOutcome::Healthy(ProbeData::TalosContainers(all)) = &seen.outcome else { continue };
                 let runs = all.iter().find(|one| one.name == CONTROLLER_MANAGER && one.running).cloned();
                 match &killed {
-                    None if seen.path == Path::Watch => {
+                    None if seen.path == ProbePath::Watch => {
                         let node = seen.target.node().unwrap().parse().unwrap();
                         stage.lab.break_(Fault::Kill(node, Part::KubeControllerManager)).unwrap();
                         killed = Some((seen, runs));
                     }
                     Some((before, ran)) if before.target == seen.target && *ran != runs => {
-                        println!("a dead container was seen after {:?}", seen.at.since(before.at));
-                        return assert!(Some(seen.sent.since(before.sent)) < seen.kind.watched_for(), "{seen:?}");
+                        println!("a dead container was seen after {:?}", seen.finished_at.since(before.finished_at));
+                        return assert!(
+                            Some(seen.sent_at.since(before.sent_at)) < seen.kind.watch_validity(),
+                            "{seen:?}"
+                        );
                     }
                     _ => {}
                 }

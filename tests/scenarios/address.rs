@@ -1,6 +1,6 @@
 //! Who answers at a node's address, where a scenario says that it is not the node's own machine.
 
-use defib_engine::observation::Identity;
+use defib_engine::observation::MachineIdentity;
 
 /// What is not the node's own there.
 #[derive(Default)]
@@ -32,10 +32,10 @@ impl Address {
     }
 
     /// What is answered at the address of this node, which has this member of etcd.
-    pub(crate) fn says(&self, name: &str, member_id: u64) -> Identity {
+    pub(crate) fn says(&self, name: &str, member_id: u64) -> MachineIdentity {
         let host_name = self.leads_to.as_deref().unwrap_or(name).to_owned();
         let certificate_name = self.certificate_of.as_ref().unwrap_or(&host_name).clone();
         let member_id = Some(self.talos_of_member.unwrap_or(member_id));
-        Identity { host_name, certificate_name, member_id, holds_vip: self.holds_vip, uuid: None }
+        MachineIdentity { host_name, certificate_name, member_id, holds_vip: self.holds_vip, uuid: None }
     }
 }

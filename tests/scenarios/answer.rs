@@ -1,7 +1,7 @@
 //! How something answers, and the words for it.
 
-use defib_engine::observation::{Failure, Stage, TlsFault};
-use defib_engine::time::{Tick, UnixMs};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, TlsFault};
+use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::world::{WALL_START_MS, duration};
 
@@ -9,7 +9,7 @@ use super::world::{WALL_START_MS, duration};
 #[derive(Clone)]
 pub(crate) enum Answer {
     Well,
-    Fails(Failure),
+    Fails(ProbeFailure),
     Unauthorized,
     /// The probe itself is stuck: nothing is seen, not even a failure.
     Never,
@@ -19,7 +19,7 @@ pub(crate) enum Answer {
 
 impl Answer {
     /// What a probe gets that leaves now.
-    pub(crate) fn at(self, sent: Tick) -> Answer {
+    pub(crate) fn at(self, sent: MonotonicTime) -> Answer {
         match self {
             Answer::ByTurns(other) if sent.0 / 2_000 % 2 == 1 => *other,
             answer => answer,
@@ -29,18 +29,18 @@ impl Answer {
 
 /// The words for how something answers.
 pub(crate) fn answer(words: &str) -> Result<Answer, String> {
-    let fails = |failure: Failure| Ok(Answer::Fails(failure));
+    let fails = |failure: ProbeFailure| Ok(Answer::Fails(failure));
     match words {
         "well" => Ok(Answer::Well),
         "unauthorized" => Ok(Answer::Unauthorized),
         "stuck" => Ok(Answer::Never),
-        "refused" => fails(Failure::Refused),
-        "reset" => fails(Failure::Reset),
-        "unreachable" => fails(Failure::Unreachable),
-        "connect-timeout" => fails(Failure::Timeout(Stage::Connect)),
-        "handshake-timeout" => fails(Failure::Timeout(Stage::Handshake)),
-        "silent" => fails(Failure::Timeout(Stage::Response)),
-        "garbage" => fails(Failure::Garbage("not the protocol".to_owned())),
+        "refused" => fails(ProbeFailure::Refused),
+        "reset" => fails(ProbeFailure::Reset),
+        "unreachable" => fails(ProbeFailure::Unreachable),
+        "connect-timeout" => fails(ProbeFailure::Timeout(TimeoutStage::Connect)),
+        "handshake-timeout" => fails(ProbeFailure::Timeout(TimeoutStage::Handshake)),
+        "silent" => fails(ProbeFailure::Timeout(TimeoutStage::Response)),
+        "garbage" => fails(ProbeFailure::Malformed("not the protocol".to_owned())),
         _ => {
             if let Some(other) = words.strip_prefix("by turns ") {
                 return Ok(Answer::ByTurns(Box::new(answer(other)?)));
@@ -50,13 +50,13 @@ pub(crate) fn answer(words: &str) -> Result<Answer, String> {
             }
             let code = words.strip_prefix("status ").and_then(|code| code.parse().ok());
             let code = code.ok_or_else(|| format!("nothing answers with the words `{words}`"))?;
-            fails(Failure::Status { code, detail: String::new() })
+            fails(ProbeFailure::Status { code, detail: String::new() })
         }
     }
 }
 
 /// The words for servers whose certificate we do not accept. None where they speak of something else.
-fn tls(words: &str) -> Result<Option<Failure>, String> {
+fn tls(words: &str) -> Result<Option<ProbeFailure>, String> {
     let ended = words.strip_prefix("tls ended ").and_then(|words| words.strip_suffix(" before"));
     let (fault, detail) = match (words, ended, words.strip_prefix("tls of ")) {
         ("tls", ..) => (TlsFault::Expired(None), "the certificate has expired".to_owned()),
@@ -72,5 +72,5 @@ fn tls(words: &str) -> Result<Option<Failure>, String> {
         }
         _ => return Ok(None),
     };
-    Ok(Some(Failure::Tls { fault, detail }))
+    Ok(Some(ProbeFailure::Tls { fault, detail }))
 }

@@ -1,7 +1,7 @@
 //! The input lines that begin with `ask`: an operator's commands.
 
-use defib_engine::command::{Ask, Command, Recover};
-use defib_engine::event::Event;
+use defib_engine::command::{OperatorAction, OperatorCommand, RecoveryRequest};
+use defib_engine::event::EngineEvent;
 
 use super::{Stage, duration};
 
@@ -13,27 +13,27 @@ impl Stage {
         let ask = match verb {
             "pause" => {
                 let (time, reason) = rest.split_once(' ').unwrap_or((rest, ""));
-                Ask::Pause { cluster: None, reason: reason.to_owned(), for_: duration(time)? }
+                OperatorAction::Pause { cluster: None, reason: reason.to_owned(), for_: duration(time)? }
             }
-            "resume" => Ask::Resume { cluster: Some(cluster) },
+            "resume" => OperatorAction::Resume { cluster: Some(cluster) },
             "ack" => {
                 let (playbook, node) = rest.split_once(' ').ok_or("ack PLAYBOOK NODE")?;
-                Ask::Ack { cluster, playbook: playbook.to_owned(), node: node.to_owned() }
+                OperatorAction::Ack { cluster, playbook: playbook.to_owned(), node: node.to_owned() }
             }
-            "approve" => Ask::Approve { cluster, run: rest.to_owned() },
-            "preview" => Ask::Preview(self.wish(rest)?),
-            "recover" => Ask::Recover(self.wish(rest)?),
+            "approve" => OperatorAction::Approve { cluster, run: rest.to_owned() },
+            "preview" => OperatorAction::Preview(self.wish(rest)?),
+            "recover" => OperatorAction::Recover(self.wish(rest)?),
             _ => return Err(format!("nobody can ask `{verb}`")),
         };
         self.last_number += 1;
-        let command = Command { id: self.last_number, by: "kim@ops".to_owned(), ask };
-        self.fleet.handle(Event::Asked(command), self.clocks());
+        let command = OperatorCommand { id: self.last_number, by: "kim@ops".to_owned(), kind: ask };
+        self.fleet.handle(EngineEvent::CommandReceived(command), self.clocks());
         self.drain()
     }
 
     /// `playbook NAME`, `node NAME`, `as seen` (the first plan of the last preview), `waive-for`, `pass-limits`.
-    fn wish(&self, words: &str) -> Result<Recover, String> {
-        let mut wish = Recover { cluster: self.cluster.clone(), ..Recover::default() };
+    fn wish(&self, words: &str) -> Result<RecoveryRequest, String> {
+        let mut wish = RecoveryRequest { cluster: self.cluster.clone(), ..RecoveryRequest::default() };
         let mut words = words.split(' ').filter(|word| !word.is_empty());
         while let Some(word) = words.next() {
             match word {

@@ -1,6 +1,8 @@
 //! What can be asked with some of the credentials alone, as a configuration decides it (`config::Cluster::sources`).
 
-use defib_engine::observation::{Credential, Failure, Needs, Seen, Stage, Why};
+use defib_engine::observation::{
+    CredentialInfo, ProbeFailure, ProbeOutcome, ProbeRequirement, TimeoutStage, UnknownCause,
+};
 use defib_engine::time::UnixMs;
 
 use super::answer::Answer;
@@ -21,35 +23,41 @@ pub(crate) fn held(names: &[&str]) -> Result<Held, String> {
 }
 
 /// What needs this can be asked with them.
-pub(crate) fn suffice(names: &[&str], needs: Needs) -> bool {
+pub(crate) fn suffice(names: &[&str], needs: ProbeRequirement) -> bool {
     let has = |name| names.contains(&name);
     match needs {
-        Needs::Credential => CREDENTIALS.into_iter().any(has),
-        Needs::Kubernetes => has("kubernetes"),
-        Needs::Talos => has("talos"),
-        Needs::Etcd | Needs::EtcdMetrics => has("etcd"),
-        Needs::EtcdOrTalos => has("etcd") || has("talos"),
-        Needs::KubernetesOrEtcd => has("kubernetes") || has("etcd"),
-        Needs::Hypervisor => has("hypervisor"),
-        Needs::Nothing | Needs::Program | Needs::Snapshots | Needs::Logs | Needs::ClusterApi => true,
+        ProbeRequirement::Credential => CREDENTIALS.into_iter().any(has),
+        ProbeRequirement::Kubernetes => has("kubernetes"),
+        ProbeRequirement::Talos => has("talos"),
+        ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics => has("etcd"),
+        ProbeRequirement::EtcdOrTalos => has("etcd") || has("talos"),
+        ProbeRequirement::KubernetesOrEtcd => has("kubernetes") || has("etcd"),
+        ProbeRequirement::Hypervisor => has("hypervisor"),
+        ProbeRequirement::Nothing
+        | ProbeRequirement::Daemon
+        | ProbeRequirement::Snapshots
+        | ProbeRequirement::Logs
+        | ProbeRequirement::ClusterApi => true,
     }
 }
 
 /// What the port of a server tells without a credential for it.
-pub(crate) fn by_its_port(seen: Seen) -> Seen {
+pub(crate) fn by_its_port(seen: ProbeOutcome) -> ProbeOutcome {
     match seen {
-        Seen::Unhealthy(Failure::Refused | Failure::Unreachable | Failure::Timeout(Stage::Connect)) => seen,
-        _ => Seen::Unknown(Why::NoCredential),
+        ProbeOutcome::Unhealthy(
+            ProbeFailure::Refused | ProbeFailure::Unreachable | ProbeFailure::Timeout(TimeoutStage::Connect),
+        ) => seen,
+        _ => ProbeOutcome::Unknown(UnknownCause::NoCredential),
     }
 }
 
 /// What etcd answers through Talos. Where Talos itself does not answer, nothing comes; what refuses only us answers
 /// Talos; and where etcd is dead, or its certificate has ended, Talos waits until we give up.
 pub(crate) fn relayed(talos: Answer, etcd: Answer, runs: bool) -> Answer {
-    let dead = Answer::Fails(Failure::Timeout(Stage::Response));
+    let dead = Answer::Fails(ProbeFailure::Timeout(TimeoutStage::Response));
     match (talos, etcd) {
-        (Answer::Well, Answer::Fails(Failure::Refused) | Answer::Unauthorized) if runs => Answer::Well,
-        (Answer::Well, Answer::Fails(Failure::Refused | Failure::Reset | Failure::Tls { .. })) => dead,
+        (Answer::Well, Answer::Fails(ProbeFailure::Refused) | Answer::Unauthorized) if runs => Answer::Well,
+        (Answer::Well, Answer::Fails(ProbeFailure::Refused | ProbeFailure::Reset | ProbeFailure::Tls { .. })) => dead,
         (Answer::Well, Answer::Unauthorized) => dead,
         (Answer::Well, etcd) => etcd,
         (talos, _) => talos,
@@ -57,9 +65,9 @@ pub(crate) fn relayed(talos: Answer, etcd: Answer, runs: bool) -> Answer {
 }
 
 /// What is true of each of them at first.
-pub(crate) fn own(held: &[&'static str]) -> Vec<Credential> {
-    let one = |what: &str| Credential {
-        what: what.to_owned(),
+pub(crate) fn own(held: &[&'static str]) -> Vec<CredentialInfo> {
+    let one = |what: &str| CredentialInfo {
+        purpose: what.to_owned(),
         not_after: Some(UnixMs(WALL_START_MS).after(YEAR)),
         groups: if what == "talos" { vec!["os:operator".to_owned()] } else { Vec::new() },
         port: match what {
@@ -68,9 +76,9 @@ pub(crate) fn own(held: &[&'static str]) -> Vec<Credential> {
             _ => Some(50_000),
         },
         certificate_file: Some(format!("{what}.crt")),
-        authority_file: Some(format!("{what}-ca.crt")),
-        authority_not_after: Some(UnixMs(WALL_START_MS).after(10 * YEAR)),
-        ..Credential::default()
+        ca_file: Some(format!("{what}-ca.crt")),
+        ca_not_after: Some(UnixMs(WALL_START_MS).after(10 * YEAR)),
+        ..CredentialInfo::default()
     };
     held.iter().copied().map(one).collect()
 }

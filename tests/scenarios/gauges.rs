@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use defib_engine::observation::{
-    CpuTimes, EtcdMetrics, Filesystem, Histogram, MemoryUser, OomKill, OomReport, RanOut, TalosMachine,
+    CpuTimes, EtcdMetrics, FilesystemUsage, HistogramSample, MemoryConsumer, OomKill, OomReport, OomScope, TalosMachine,
 };
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 
 use super::world::wall;
 
@@ -19,15 +19,15 @@ const WRITES_PER_S: f64 = 10.0;
 struct Counter {
     base: f64,
     per_s: f64,
-    since: Tick,
+    since: MonotonicTime,
 }
 
 impl Counter {
-    fn at(&self, now: Tick) -> f64 {
+    fn at(&self, now: MonotonicTime) -> f64 {
         self.base + self.per_s * now.since(self.since).as_secs_f64()
     }
 
-    fn set(&mut self, per_s: f64, now: Tick) {
+    fn set(&mut self, per_s: f64, now: MonotonicTime) {
         *self = Counter { base: self.at(now), per_s, since: now };
     }
 }
@@ -41,15 +41,15 @@ impl Takes {
         (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY])
     }
 
-    fn set(&mut self, took: Duration, now: Tick) {
+    fn set(&mut self, took: Duration, now: MonotonicTime) {
         for (counter, bound) in self.0.iter_mut().zip(Takes::bounds()) {
             counter.set(if took.as_secs_f64() <= bound { WRITES_PER_S } else { 0.0 }, now);
         }
     }
 
-    fn at(&self, now: Tick) -> Histogram {
+    fn at(&self, now: MonotonicTime) -> HistogramSample {
         let buckets: Vec<_> = Takes::bounds().zip(self.0.iter().map(|counter| counter.at(now).floor())).collect();
-        Histogram { count: buckets.last().map_or(0.0, |last| last.1), buckets, sum: 0.0 }
+        HistogramSample { count: buckets.last().map_or(0.0, |last| last.1), buckets, sum: 0.0 }
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct Gauges {
     /// The member whose messages it counts.
     heard: Option<u64>,
     leaderless: bool,
-    started: Tick,
+    started: MonotonicTime,
     /// Used, size and quota of the database.
     pub(crate) db_mib: (f64, f64, f64),
     pub(crate) memory_percent: u64,
@@ -74,7 +74,7 @@ pub(crate) struct Gauges {
     memory_mib: u64,
     etcd_mib: Option<f64>,
     /// Whose memory ran out, by the kernel's reports; none: it writes no reports.
-    reports: Option<RanOut>,
+    reports: Option<OomScope>,
     /// Available of its disk.
     disk_percent: u64,
     watchdog: bool,
@@ -82,9 +82,9 @@ pub(crate) struct Gauges {
     steal: Counter,
     iowait: Counter,
     busy: Counter,
-    booted: Tick,
+    booted: MonotonicTime,
     /// When a boot was seen from outside; none: long ago.
-    pub(crate) booted_at: Option<Tick>,
+    pub(crate) booted_at: Option<MonotonicTime>,
 }
 
 impl Gauges {
@@ -98,7 +98,7 @@ impl Gauges {
             unheard: None,
             heard: None,
             leaderless: false,
-            started: Tick(0),
+            started: MonotonicTime(0),
             db_mib: (40.0, 60.0, 2_048.0),
             memory_percent: 50,
             memory_mib: 4_096,
@@ -110,17 +110,17 @@ impl Gauges {
             steal: Counter::default(),
             iowait: Counter::default(),
             busy: Counter::default(),
-            booted: Tick(0),
+            booted: MonotonicTime(0),
             booted_at: None,
         };
-        gauges.fsync.set(Duration::from_millis(2), Tick(0));
-        gauges.commit.set(Duration::from_millis(4), Tick(0));
-        gauges.busy.set(1.0, Tick(0));
+        gauges.fsync.set(Duration::from_millis(2), MonotonicTime(0));
+        gauges.commit.set(Duration::from_millis(4), MonotonicTime(0));
+        gauges.busy.set(1.0, MonotonicTime(0));
         gauges
     }
 
     /// Words of etcd; false where they are none.
-    pub(crate) fn set_etcd(&mut self, words: &[&str], now: Tick) -> Result<bool, String> {
+    pub(crate) fn set_etcd(&mut self, words: &[&str], now: MonotonicTime) -> Result<bool, String> {
         match words {
             ["fsync", took] => self.fsync.set(super::world::duration(took)?, now),
             ["commit", took] => self.commit.set(super::world::duration(took)?, now),
@@ -159,7 +159,7 @@ impl Gauges {
     }
 
     /// Words of the machine; false where they are none.
-    pub(crate) fn set_machine(&mut self, words: &[&str], now: Tick) -> Result<bool, String> {
+    pub(crate) fn set_machine(&mut self, words: &[&str], now: MonotonicTime) -> Result<bool, String> {
         match words {
             ["steal", percent, "%"] => {
                 let share = number(percent)? / 100.0;
@@ -174,8 +174,8 @@ impl Gauges {
             ["disk", percent, "%"] => self.disk_percent = number(percent)? as u64,
             ["memory", percent, "%"] => self.memory_percent = number(percent)? as u64,
             ["has", size, "MiB"] => self.memory_mib = number(size)? as u64,
-            ["kills", "list", "tasks"] => self.reports = Some(RanOut::Cgroup),
-            ["kills", "at", "the", "pod's", "limit"] => self.reports = Some(RanOut::Pod),
+            ["kills", "list", "tasks"] => self.reports = Some(OomScope::Cgroup),
+            ["kills", "at", "the", "pod's", "limit"] => self.reports = Some(OomScope::Pod),
             ["clock", "ahead", by] => self.clock_ms = super::world::duration(by)?.as_millis() as i64,
             ["clock", "behind", by] => self.clock_ms = -(super::world::duration(by)?.as_millis() as i64),
             ["clock", "right"] => self.clock_ms = 0,
@@ -190,7 +190,7 @@ impl Gauges {
     }
 
     /// One scrape.
-    pub(crate) fn etcd(&self, leads: bool, sent: Tick) -> EtcdMetrics {
+    pub(crate) fn etcd(&self, leads: bool, sent: MonotonicTime) -> EtcdMetrics {
         EtcdMetrics {
             fsync: self.fsync.at(sent),
             commit: self.commit.at(sent),
@@ -215,23 +215,24 @@ impl Gauges {
 
     /// One kill in the kernel's log.
     pub(crate) fn kill(&self, process: &str, ago: Duration) -> OomKill {
-        let user = |name: &str, mib: u64, score_adj| MemoryUser { name: name.to_owned(), bytes: mib << 20, score_adj };
+        let user =
+            |name: &str, mib: u64, score_adj| MemoryConsumer { name: name.to_owned(), bytes: mib << 20, score_adj };
         let users = vec![user(process, 1_470, 827), user("prometheus", 600, 932), user("kubelet", 110, -450)];
         let report = self.reports.map(|ran_out| OomReport {
-            ran_out,
-            limit_bytes: Some(if ran_out == RanOut::Pod { 1_536 << 20 } else { 2_800 << 20 }),
+            scope: ran_out,
+            limit_bytes: Some(if ran_out == OomScope::Pod { 1_536 << 20 } else { 2_800 << 20 }),
             used_bytes: 2_700 << 20,
-            first: users.clone(),
-            users,
+            kill_order: users.clone(),
+            top_consumers: users,
         });
-        OomKill { process: process.to_owned(), rss_bytes: 1_470 << 20, ago, report }
+        OomKill { process: process.to_owned(), rss_bytes: 1_470 << 20, age: ago, report }
     }
 
     /// One sample.
-    pub(crate) fn machine(&self, sent: Tick) -> TalosMachine {
+    pub(crate) fn machine(&self, sent: MonotonicTime) -> TalosMachine {
         let total = self.memory_mib << 20;
         TalosMachine {
-            filesystems: vec![Filesystem {
+            filesystems: vec![FilesystemUsage {
                 mounted_on: "/var".to_owned(),
                 size_bytes: 100 * GIB,
                 available_bytes: self.disk_percent * GIB,

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use defib_engine::observation::{
-    DefibPlace, Facts, GuestUse, HostTask, HypervisorHost, NodeName, Obeys, ProbeKind, StoppedBy, VirtualMachine,
-    VmState,
+    DefibLocation, GuestUsage, HostTask, HypervisorHost, NodeName, ProbeData, ProbeKind, VirtualMachine, VmPermissions,
+    VmState, VmStopInitiator,
 };
 
 use super::answer::{Answer, answer};
@@ -27,7 +27,7 @@ impl Hypervisors {
             let vm = VirtualMachine {
                 id: 101 + index as u64,
                 host: format!("pve{}", index + 1),
-                answers: Some(true),
+                qmp_responds: Some(true),
                 cpu_units: Some(1_024),
                 cpu_units_default: Some(100),
                 cpu_percent: Some(20.0),
@@ -42,10 +42,10 @@ impl Hypervisors {
                 name: name.clone(),
                 cpu_percent: Some(30.0),
                 cpus: Some(16),
-                cpus_promised: Some(24),
+                cpus_allocated: Some(24),
                 memory_total_bytes: Some(64 * GIB),
                 memory_used_bytes: Some(32 * GIB),
-                memory_promised_bytes: Some(48 * GIB),
+                memory_allocated_bytes: Some(48 * GIB),
                 ..HypervisorHost::default()
             };
             (name, (host, Answer::Well))
@@ -60,13 +60,13 @@ impl Hypervisors {
     }
 
     /// What it says of the node.
-    pub(crate) fn facts(&self, node: &NodeName, kind: ProbeKind) -> Facts {
+    pub(crate) fn facts(&self, node: &NodeName, kind: ProbeKind) -> ProbeData {
         let vm = self.vms.get(node).cloned().unwrap_or_default();
         if kind == ProbeKind::HypervisorVm {
-            return Facts::HypervisorVm(Box::new(vm));
+            return ProbeData::HypervisorVm(Box::new(vm));
         }
         let host = self.hosts.get(&vm.host).map(|(host, _)| host.clone());
-        Facts::HypervisorHost(Box::new(host.unwrap_or_default()))
+        ProbeData::HypervisorHost(Box::new(host.unwrap_or_default()))
     }
 
     /// A clause about a host. False: these words mean nothing here.
@@ -78,9 +78,9 @@ impl Hypervisors {
             ["memory", value, "of", total, "GiB"] => {
                 (host.memory_used_bytes, host.memory_total_bytes) = (gib(value)?, gib(total)?);
             }
-            ["memory", "promised", value, "GiB"] => host.memory_promised_bytes = gib(value)?,
-            ["cpus", "promised", value] => host.cpus_promised = Some(number(value)?),
-            ["promises", "not", "told"] => (host.memory_promised_bytes, host.cpus_promised) = (None, None),
+            ["memory", "promised", value, "GiB"] => host.memory_allocated_bytes = gib(value)?,
+            ["cpus", "promised", value] => host.cpus_allocated = Some(number(value)?),
+            ["promises", "not", "told"] => (host.memory_allocated_bytes, host.cpus_allocated) = (None, None),
             ["swap", value, "GiB"] => host.swap_used_bytes = gib(value)?,
             ["shared", value, "GiB"] => host.memory_shared_bytes = gib(value)?,
             ["guest", id, name, "uses", cpus, waits @ ..] => {
@@ -90,7 +90,7 @@ impl Hypervisors {
                     ["waits", value, "%"] => percent(value)?,
                     _ => return Ok(false),
                 };
-                host.guests.push(GuestUse {
+                host.guests.push(GuestUsage {
                     id,
                     name,
                     cpus_used,
@@ -99,13 +99,13 @@ impl Hypervisors {
                     can_be_limited: true,
                 });
             }
-            ["defib", place @ ..] => host.defib = defib_place(place)?,
+            ["defib", place @ ..] => host.defib_location = defib_place(place)?,
             [word @ ("no" | "has"), "quorum"] => host.no_quorum = *word == "no",
-            ["acting", "token", "only", "switches"] => host.obeys = Obeys::OnlyPower,
-            ["takes", "orders"] => host.obeys = Obeys::Yes,
-            ["no", "acting", "token"] => host.obeys = Obeys::NoToken,
+            ["acting", "token", "only", "switches"] => host.permissions = VmPermissions::PowerOnly,
+            ["takes", "orders"] => host.permissions = VmPermissions::Full,
+            ["no", "acting", "token"] => host.permissions = VmPermissions::NoToken,
             ["acting", "token", "lacks", right, "on", path] => {
-                host.obeys = Obeys::Refuses(format!("it lacks {right} on {path}"));
+                host.permissions = VmPermissions::Denied(format!("it lacks {right} on {path}"));
             }
             ["task", kind] => host.tasks.push(HostTask { kind: (*kind).to_owned(), guest: None }),
             ["task", kind, "of", guest] => {
@@ -126,26 +126,26 @@ impl Hypervisors {
             return Ok(true);
         }
         match words.as_slice() {
-            ["stopped"] => (vm.state, vm.stopped_by) = (VmState::Stopped, Some(StoppedBy::Itself)),
+            ["stopped"] => (vm.state, vm.stopped_by) = (VmState::Stopped, Some(VmStopInitiator::Guest)),
             ["stopped", "by", who @ ..] => {
                 (vm.state, vm.stopped_by) = (VmState::Stopped, Some(stopped_by(&who.join(" "))));
             }
-            ["qemu", word @ ("answers" | "silent")] => vm.answers = Some(*word == "answers"),
+            ["qemu", word @ ("answers" | "silent")] => vm.qmp_responds = Some(*word == "answers"),
             ["onboot", value] => vm.starts_with_host = Some(*value == "1"),
             ["locked", "for", what] => vm.lock = Some((*what).to_owned()),
             ["unlocked"] => vm.lock = None,
             ["task", "ended"] => vm.task = None,
             ["task", what] => vm.task = Some((*what).to_owned()),
-            ["ha", word] => vm.ha = Some((*word).to_owned()),
+            ["ha", word] => vm.ha_state = Some((*word).to_owned()),
             ["cpuunits", value] => vm.cpu_units = Some(number(value)?),
-            ["cpuunits", value, "beside"] => vm.cpu_units_beside = Some(number(value)?),
+            ["cpuunits", value, "beside"] => vm.neighbour_cpu_units = Some(number(value)?),
             ["cpulimit", value] => vm.cpu_limit = Some(number(value)?),
             ["cpu", value, "%"] => vm.cpu_percent = percent(value)?,
             ["pressure", value, "%"] => vm.pressure_cpu_percent = percent(value)?,
             ["reclaimed", value, "GiB"] => vm.memory_reclaimed_bytes = Some(number::<u64>(value)? * GIB),
             ["memory", value, "GiB"] => vm.memory_bytes = Some(number::<u64>(value)? * GIB),
-            ["balloon", value, "GiB"] => vm.memory_least_bytes = Some(number::<u64>(value)? * GIB),
-            ["balloon", "off"] => vm.memory_least_bytes = None,
+            ["balloon", value, "GiB"] => vm.balloon_min_bytes = Some(number::<u64>(value)? * GIB),
+            ["balloon", "off"] => vm.balloon_min_bytes = None,
             ["on", host] if self.hosts.contains_key(*host) => vm.host = (*host).to_owned(),
             _ => return Ok(false),
         }
@@ -154,12 +154,12 @@ impl Hypervisors {
 }
 
 /// Where defib itself runs on a host.
-fn defib_place(words: &[&str]) -> Result<Option<DefibPlace>, String> {
+fn defib_place(words: &[&str]) -> Result<Option<DefibLocation>, String> {
     Ok(match words {
         ["elsewhere"] => None,
-        ["beside", "its", "guests"] => Some(DefibPlace::Host),
-        ["in", "vm", id, name] => Some(DefibPlace::Vm { id: number(id)?, name: (*name).to_owned() }),
-        ["in", "container", id, name] => Some(DefibPlace::Container { id: number(id)?, name: (*name).to_owned() }),
+        ["beside", "its", "guests"] => Some(DefibLocation::Host),
+        ["in", "vm", id, name] => Some(DefibLocation::Vm { id: number(id)?, name: (*name).to_owned() }),
+        ["in", "container", id, name] => Some(DefibLocation::Container { id: number(id)?, name: (*name).to_owned() }),
         _ => return Err(format!("defib cannot run `{}`", words.join(" "))),
     })
 }
@@ -182,11 +182,11 @@ fn state(words: &[&str]) -> Option<VmState> {
     })
 }
 
-fn stopped_by(who: &str) -> StoppedBy {
+fn stopped_by(who: &str) -> VmStopInitiator {
     match who {
-        "its host" => StoppedBy::Host,
-        "HA" => StoppedBy::Manager,
-        who => StoppedBy::Person(who.to_owned()),
+        "its host" => VmStopInitiator::Host,
+        "HA" => VmStopInitiator::HaManager,
+        who => VmStopInitiator::User(who.to_owned()),
     }
 }
 

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use defib_engine::observation::{
-    Apiserver, BackOff, ClusterApi, Container, EtcdMember, EtcdMembers, EtcdStatus, Facts, Failure, KernelLog,
-    KubeletLog, Leaders, NodeName, ProbeKind, Replaced, Served, Service, Stage, TalosServices, Vip,
+    ApiserverStatus, ClusterApiState, CrashLoopBackOff, EtcdMember, EtcdMembers, EtcdStatus, KernelLog, KubeletLog,
+    LeaderLeases, MachineReplacement, NodeName, PodContainer, ProbeData, ProbeFailure, ProbeKind, TalosService,
+    TalosServices, TimeoutStage, TlsServer, VipStatus,
 };
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 
 use super::address::Address;
 use super::answer::{Answer, answer};
@@ -29,7 +30,7 @@ pub(super) struct Node {
     /// Talos's word for each service.
     pub(super) services: BTreeMap<&'static str, String>,
     /// Since when the kubelet runs, or when it ended.
-    kubelet_ran: Tick,
+    kubelet_ran: MonotonicTime,
     name: NodeName,
     /// What its member is called, and by which id: the node's own name and number unless a scenario says otherwise.
     member_name: String,
@@ -38,7 +39,7 @@ pub(super) struct Node {
     /// Talos's word for what the machine does, and what Cluster API has marked.
     stage: String,
     address: Address,
-    marks: ClusterApi,
+    marks: ClusterApiState,
     leader: bool,
     /// The member that it follows while there is a leader.
     follows: u64,
@@ -59,11 +60,11 @@ pub(super) struct Node {
     container_runs: bool,
     containers: u64,
     pods: u64,
-    back_off: Option<(Duration, Tick)>,
+    back_off: Option<(Duration, MonotonicTime)>,
     /// What its logs say of a pod that does not run, and of disks.
     pub(crate) written: Written,
     /// Which process was killed, and when, for want of memory.
-    kills: Vec<(&'static str, Tick)>,
+    kills: Vec<(&'static str, MonotonicTime)>,
     /// What few scenarios say.
     rare: Rare,
     /// kube-vip's container: runs, is dead, or there is none.
@@ -73,9 +74,9 @@ pub(super) struct Node {
     scheduler: Option<bool>,
     starts: [u64; 2],
     /// When each of them last started or ended.
-    ended: [Tick; 2],
+    ended: [MonotonicTime; 2],
     /// When the last line of its logs came, where they do not come any more; at the beginning: none ever did.
-    pub(super) last_line: Option<Tick>,
+    pub(super) last_line: Option<MonotonicTime>,
 }
 
 impl Node {
@@ -87,14 +88,14 @@ impl Node {
             hidden: false,
             answers: BTreeMap::new(),
             services: ["containerd", "etcd", "kubelet"].into_iter().map(running).collect(),
-            kubelet_ran: Tick(0),
+            kubelet_ran: MonotonicTime(0),
             name: name.clone(),
             member_name: name.clone(),
             member_id: number,
             gauges: Gauges::new(),
             stage: "running".to_owned(),
             address: Address::default(),
-            marks: ClusterApi::default(),
+            marks: ClusterApiState::default(),
             leader: true,
             follows: 1,
             term: 7,
@@ -118,7 +119,7 @@ impl Node {
             controller_manager: Some(true),
             scheduler: Some(true),
             starts: [1; 2],
-            ended: [Tick(0); 2],
+            ended: [MonotonicTime(0); 2],
             last_line: None,
         }
     }
@@ -141,26 +142,28 @@ impl Node {
     }
 
     /// False: these words mean nothing here.
-    pub(super) fn set(&mut self, part: &str, clause: &str, now: Tick) -> Result<bool, String> {
+    pub(super) fn set(&mut self, part: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         if self.certificates.set(part, clause, now)? || self.rare.set(part, clause, now) {
             return Ok(true);
         }
         match (part, clause) {
             ("machine", _) if clause.starts_with("stage ") => self.stage = clause["stage ".len()..].to_owned(),
             ("address", _) => return self.address.set(clause),
-            ("cluster-api", "unmarked") => self.marks = ClusterApi::default(),
-            ("cluster-api", "about to replace it") => self.marks.remediated = true,
-            ("cluster-api", "deleting") => self.marks.replaced = Some(Replaced::Deleting),
-            ("cluster-api", "marked for deletion") => self.marks.replaced = Some(Replaced::Marked),
-            ("cluster-api", "updating") => self.marks.replaced = Some(Replaced::Updating),
-            ("cluster-api", "outdated") => self.marks.replaced = Some(Replaced::Outdated),
-            ("cluster-api", "no machine") => self.marks = ClusterApi { unlisted: true, ..ClusterApi::default() },
+            ("cluster-api", "unmarked") => self.marks = ClusterApiState::default(),
+            ("cluster-api", "about to replace it") => self.marks.remediating = true,
+            ("cluster-api", "deleting") => self.marks.replacement = Some(MachineReplacement::Deleting),
+            ("cluster-api", "marked for deletion") => self.marks.replacement = Some(MachineReplacement::Marked),
+            ("cluster-api", "updating") => self.marks.replacement = Some(MachineReplacement::Updating),
+            ("cluster-api", "outdated") => self.marks.replacement = Some(MachineReplacement::Outdated),
+            ("cluster-api", "no machine") => {
+                self.marks = ClusterApiState { unlisted: true, ..ClusterApiState::default() }
+            }
             ("cluster-api", _) if clause.ends_with(" paused") => {
                 self.marks.paused = clause.strip_suffix(" paused").map(str::to_owned);
             }
             ("logs", "come") => self.last_line = None,
             ("logs", "end") => self.last_line = Some(now),
-            ("logs", "never came") => self.last_line = Some(Tick(0)),
+            ("logs", "never came") => self.last_line = Some(MonotonicTime(0)),
             ("machine", "boots") => self.gauges.booted_at = Some(now),
             ("machine", "unreachable" | "hidden" | "well") => {
                 (self.unreachable, self.hidden) = (clause != "well", clause == "hidden")
@@ -244,12 +247,13 @@ impl Node {
                 self.failing.clear();
                 self.written.set(part, clause, now);
                 self.takes = ANSWER;
-                self.certificates.renew(Served::Apiserver);
+                self.certificates.renew(TlsServer::Apiserver);
                 self.set_container(true);
             }
             ("apiserver", _) => self.set_answer(&[ProbeKind::Apiserver], clause)?,
             (kind, _) => {
-                let kind = ProbeKind::named(kind).ok_or_else(|| format!("no part and no probe is called {part}"))?;
+                let kind =
+                    ProbeKind::from_name(kind).ok_or_else(|| format!("no part and no probe is called {part}"))?;
                 self.set_answer(&[kind], clause)?;
             }
         }
@@ -275,7 +279,7 @@ impl Node {
         EtcdMembers {
             cluster_id: self.cluster_id,
             members: own.chain(strangers).collect(),
-            asked_at: Some(address(self.number)),
+            probed_address: Some(address(self.number)),
         }
     }
 
@@ -296,14 +300,14 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn facts(&self, kind: ProbeKind, world: &World, sent: Tick) -> Facts {
+    pub(super) fn facts(&self, kind: ProbeKind, world: &World, sent: MonotonicTime) -> ProbeData {
         match kind {
             ProbeKind::TalosServices => {
-                let service = |(id, state): (&&str, &String)| Service {
-                    said: self.rare.events.get(*id).cloned().unwrap_or_else(|| last_event(id, state)),
+                let service = |(id, state): (&&str, &String)| TalosService {
+                    last_event: self.rare.events.get(*id).cloned().unwrap_or_else(|| last_event(id, state)),
                     was_healthy: !matches!(
                         self.answers.get(&ProbeKind::EtcdStatus),
-                        Some(Answer::Fails(Failure::Timeout(Stage::Handshake)))
+                        Some(Answer::Fails(ProbeFailure::Timeout(TimeoutStage::Handshake)))
                     ),
                     id: (*id).to_owned(),
                     state: state.clone(),
@@ -311,10 +315,10 @@ impl Node {
                     ran_at: (*id == "kubelet").then(|| wall(self.kubelet_ran)),
                 };
                 let services = self.services.iter().map(service).collect();
-                Facts::TalosServices(TalosServices { version: "v1.13.2".to_owned(), services })
+                ProbeData::TalosServices(TalosServices { version: "v1.13.2".to_owned(), services })
             }
             ProbeKind::TalosContainers => {
-                let apiserver = Container {
+                let apiserver = PodContainer {
                     name: "kube-apiserver".to_owned(),
                     pod: "kube-system/kube-apiserver".to_owned(),
                     pod_uid: format!("pod-{}", self.pods),
@@ -328,31 +332,35 @@ impl Node {
                 ];
                 let other = |(name, running, starts): (&str, Option<bool>, u64)| {
                     let (name, pod_uid, id) = (name.to_owned(), name.to_owned(), format!("{name}-{starts}"));
-                    Some(Container { pod: format!("kube-system/{name}"), name, pod_uid, id, running: running? })
+                    Some(PodContainer { pod: format!("kube-system/{name}"), name, pod_uid, id, running: running? })
                 };
-                let old =
-                    Container { pod_uid: "old".to_owned(), id: "old".to_owned(), running: true, ..apiserver.clone() };
+                let old = PodContainer {
+                    pod_uid: "old".to_owned(),
+                    id: "old".to_owned(),
+                    running: true,
+                    ..apiserver.clone()
+                };
                 let old = self.rare.old_container.then_some(old);
-                Facts::TalosContainers(
+                ProbeData::TalosContainers(
                     std::iter::once(apiserver).chain(old).chain(others.into_iter().filter_map(other)).collect(),
                 )
             }
-            ProbeKind::TalosKubeletLog => Facts::TalosKubeletLog(KubeletLog {
-                back_off: self.back_off.map(|(length, said)| BackOff {
+            ProbeKind::TalosKubeletLog => ProbeData::TalosKubeletLog(KubeletLog {
+                back_off: self.back_off.map(|(length, said)| CrashLoopBackOff {
                     length,
-                    first_said_ago: sent.since(said),
-                    last_said_ago: Duration::from_secs(
+                    first_logged_ago: sent.since(said),
+                    last_logged_ago: Duration::from_secs(
                         sent.since(said).as_secs() % self.written.syncs_every_s.unwrap_or(10),
                     ),
                 }),
                 ..self.written.of_the_pod(sent)
             }),
             ProbeKind::TalosDmesg => {
-                let kill = |(process, at): &(&str, Tick)| self.gauges.kill(process, sent.since(*at));
+                let kill = |(process, at): &(&str, MonotonicTime)| self.gauges.kill(process, sent.since(*at));
                 let oom_kills = self.kills.iter().map(kill).collect();
-                Facts::TalosDmesg(KernelLog { oom_kills, ..self.written.of_the_kernel(sent) })
+                ProbeData::TalosDmesg(KernelLog { oom_kills, ..self.written.of_the_kernel(sent) })
             }
-            ProbeKind::EtcdStatus => Facts::EtcdStatus(EtcdStatus {
+            ProbeKind::EtcdStatus => ProbeData::EtcdStatus(EtcdStatus {
                 cluster_id: self.cluster_id,
                 member_id: self.member_id,
                 leader: u64::from(self.leader && !world.quorum_lost) * world.leader(self.follows),
@@ -365,27 +373,29 @@ impl Node {
                 learner: self.learner,
                 ..EtcdStatus::default()
             }),
-            ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => Facts::EtcdRead { took: ANSWER },
+            ProbeKind::EtcdReadSerializable | ProbeKind::EtcdReadLinearizable => {
+                ProbeData::EtcdRead { latency: ANSWER }
+            }
             ProbeKind::Apiserver => {
                 let mut failing = self.failing.clone();
                 if world.quorum_lost {
                     failing.push("etcd".to_owned());
                 }
-                Facts::Apiserver(Apiserver {
+                ProbeData::Apiserver(ApiserverStatus {
                     ready: failing.is_empty(),
                     live: !self.rare.not_live,
-                    failing,
-                    took: self.takes,
+                    failing_checks: failing,
+                    latency: self.takes,
                     certificate_sha256: format!("certificate of {}", self.name),
-                    certificate_not_after: Some(self.certificates.end(Served::Apiserver, sent)),
+                    certificate_not_after: Some(self.certificates.end(TlsServer::Apiserver, sent)),
                 })
             }
-            ProbeKind::Vip => Facts::Vip(Vip { ready: true, ..Vip::default() }),
-            ProbeKind::EtcdMembers => Facts::EtcdMembers(self.members(world)),
-            ProbeKind::EtcdNodeLeases => Facts::EtcdNodeLeases(leases::of_nodes(world.leases, sent)),
+            ProbeKind::Vip => ProbeData::Vip(VipStatus { ready: true, ..VipStatus::default() }),
+            ProbeKind::EtcdMembers => ProbeData::EtcdMembers(self.members(world)),
+            ProbeKind::EtcdNodeLeases => ProbeData::EtcdNodeLeases(leases::of_nodes(world.leases, sent)),
             ProbeKind::EtcdLeaders => {
                 let all = || world.nodes.values();
-                Facts::EtcdLeaders(Leaders {
+                ProbeData::EtcdLeaders(LeaderLeases {
                     scheduler: leases::of_part(
                         all().map(|node| node.rare.renews("scheduler", (node.scheduler, node.ended[1]))),
                         sent,
@@ -398,12 +408,12 @@ impl Node {
                     ),
                 })
             }
-            ProbeKind::EtcdMetrics => Facts::EtcdMetrics(Box::new(self.gauges.etcd(self.number == 1, sent))),
-            ProbeKind::TalosMachine => Facts::TalosMachine(Box::new(self.gauges.machine(sent))),
-            ProbeKind::TalosStage => Facts::TalosStage(self.stage.clone()),
-            ProbeKind::ClusterApi => Facts::ClusterApi(self.marks.clone()),
-            ProbeKind::TalosIdentity => Facts::TalosIdentity(self.address.says(&self.name, self.member_id)),
-            ProbeKind::Certificates => Facts::Certificates(self.certificates.shown(&self.name, sent)),
+            ProbeKind::EtcdMetrics => ProbeData::EtcdMetrics(Box::new(self.gauges.etcd(self.number == 1, sent))),
+            ProbeKind::TalosMachine => ProbeData::TalosMachine(Box::new(self.gauges.machine(sent))),
+            ProbeKind::TalosStage => ProbeData::TalosStage(self.stage.clone()),
+            ProbeKind::ClusterApi => ProbeData::ClusterApi(self.marks.clone()),
+            ProbeKind::TalosIdentity => ProbeData::TalosIdentity(self.address.says(&self.name, self.member_id)),
+            ProbeKind::Certificates => ProbeData::Certificates(self.certificates.shown(&self.name, sent)),
             _ => kind.empty_facts(),
         }
     }

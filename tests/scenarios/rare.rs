@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 
 #[derive(Default)]
 pub(super) struct Rare {
@@ -16,12 +16,12 @@ pub(super) struct Rare {
     pub(super) old_container: bool,
     pub(super) not_live: bool,
     /// Since when a pod that runs does not renew its lease.
-    hangs: BTreeMap<String, Tick>,
+    hangs: BTreeMap<String, MonotonicTime>,
 }
 
 impl Rare {
     /// False: these words are for somebody else, too.
-    pub(super) fn set(&mut self, part: &str, clause: &str, now: Tick) -> bool {
+    pub(super) fn set(&mut self, part: &str, clause: &str, now: MonotonicTime) -> bool {
         match (part, clause, clause.split_once(' ')) {
             ("etcd" | "kubelet" | "containerd", "unhealthy", _) => drop(self.unhealthy.insert(part.to_owned())),
             ("etcd" | "kubelet" | "containerd", "healthy", _) => drop(self.unhealthy.remove(part)),
@@ -48,7 +48,7 @@ impl Rare {
     }
 
     /// Whether a pod renews its lease, and since when that is so, from whether it runs and since when.
-    pub(super) fn renews(&self, pod: &str, runs: (Option<bool>, Tick)) -> (Option<bool>, Tick) {
+    pub(super) fn renews(&self, pod: &str, runs: (Option<bool>, MonotonicTime)) -> (Option<bool>, MonotonicTime) {
         self.hangs.get(pod).map_or(runs, |since| (Some(false), *since))
     }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::saved::Saved;
-use defib_engine::settings::Mode;
+use defib_engine::saved::SavedState;
+use defib_engine::settings::OperatingMode;
 
 use super::Stage;
 
@@ -15,13 +15,13 @@ impl Stage {
         let (mut moved, mut gone) = (BTreeSet::new(), false);
         for clause in clauses.split("; ") {
             match clause.split(' ').collect::<Vec<_>>().as_slice() {
-                ["observe"] => self.settings.mode = Mode::Observe,
-                ["ask"] => self.settings.mode = Mode::Ask,
-                ["act"] => self.settings.mode = Mode::Act,
+                ["observe"] => self.settings.mode = OperatingMode::Observe,
+                ["ask"] => self.settings.mode = OperatingMode::Ask,
+                ["act"] => self.settings.mode = OperatingMode::Act,
                 ["armed", names @ ..] => {
                     let own = self.settings.clusters.entry(id.clone()).or_default();
-                    own.not_armed.clear();
-                    own.armed = names.iter().map(ToString::to_string).collect();
+                    own.disallowed_reasons.clear();
+                    own.allowed_playbooks = names.iter().map(ToString::to_string).collect();
                 }
                 ["other", "addresses"] => drop(moved.insert(id.clone())),
                 ["without", "the", "cluster"] => gone = true,
@@ -30,7 +30,7 @@ impl Stage {
         }
         let mut settings = self.settings.clone();
         settings.clusters.retain(|_, _| !gone);
-        self.fleet.settle(&settings, (&Saved::default(), now), &moved, now);
+        self.fleet.reconfigure(&settings, (&SavedState::default(), now), &moved, now);
         self.drain()
     }
 }

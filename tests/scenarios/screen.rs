@@ -3,7 +3,7 @@
 use defib::api::{self, Frame, Watched};
 use defib::journal::{NewRecord, RecordRow};
 use defib::past::Past;
-use defib_engine::observation::{Needs, ProbeKind};
+use defib_engine::observation::{ProbeKind, ProbeRequirement};
 
 use super::Stage;
 
@@ -35,9 +35,9 @@ impl Stage {
             name: self.cluster.clone(),
             servers: addresses.iter().map(|address| format!("{address}:6443")).collect(),
             addresses,
-            vip: settings.sources.contains(&ProbeKind::Vip).then(|| VIP.to_owned()),
-            talos: settings.sources.iter().any(|kind| kind.spec().needs == Needs::Talos),
-            armed: settings.armed.into_iter().collect(),
+            vip: settings.enabled_probes.contains(&ProbeKind::Vip).then(|| VIP.to_owned()),
+            talos: settings.enabled_probes.iter().any(|kind| kind.spec().requires == ProbeRequirement::Talos),
+            armed: settings.allowed_playbooks.into_iter().collect(),
             nodes: settings.nodes,
             ..Watched::default()
         }

@@ -16,18 +16,20 @@ use std::time::Duration;
 
 use defib::journal::{NewRecord, records, restore};
 use defib_engine::action::ActionClass;
-use defib_engine::command::Reply;
+use defib_engine::command::CommandReply;
 use defib_engine::diagnosis;
-use defib_engine::event::{Event, ObserverHealth, Ready, Step};
-use defib_engine::fleet::{Fleet, Settings};
-use defib_engine::maintenance::Maintenance;
-use defib_engine::observation::{ClusterId, Needs, NodeName, Observation, Path, ProbeKind, Target};
+use defib_engine::event::{EngineEvent, ObserverHealth, PollOutput, StepPermit};
+use defib_engine::fleet::{FleetEngine, FleetSettings};
+use defib_engine::maintenance::MaintenanceWindow;
+use defib_engine::observation::{
+    ClusterId, NodeName, Observation, ProbeKind, ProbePath, ProbeRequirement, ProbeTarget,
+};
 use defib_engine::playbook::Playbook;
-use defib_engine::record::{Batch, Intent, Outcome, Record, StepId};
-use defib_engine::saved::Saved;
-use defib_engine::settings::{ClusterSettings, Mode, VipProvider};
-use defib_engine::status::Status;
-use defib_engine::time::{Human, Now, Tick, UnixMs};
+use defib_engine::record::{JournalBatch, JournalRecord, StepId, StepIntent, StepOutcome};
+use defib_engine::saved::SavedState;
+use defib_engine::settings::{ClusterSettings, OperatingMode, VipProvider};
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{ClockReading, HumanDuration, MonotonicTime, UnixMs};
 
 use super::credentials;
 use super::tell;
@@ -48,30 +50,30 @@ static PLAYBOOKS: LazyLock<Result<Vec<Playbook>, String>> =
 
 /// One cluster's world, engine and journal.
 pub struct Stage {
-    settings: Settings,
+    settings: FleetSettings,
     cluster: ClusterId,
-    targets: Vec<(Target, ProbeKind)>,
+    targets: Vec<(ProbeTarget, ProbeKind)>,
     /// Kinds without a credential here: they tell whether a port takes connections.
     alone: Vec<ProbeKind>,
     /// There is no credential for etcd itself.
     etcd_through_talos: bool,
     world: World,
-    fleet: Fleet,
-    now: Tick,
+    fleet: FleetEngine,
+    now: MonotonicTime,
     /// How far the wall clock was moved.
     wall_moved_ms: i64,
-    agenda: BTreeMap<(Tick, u64), Happening>,
+    agenda: BTreeMap<(MonotonicTime, u64), Happening>,
     last_number: u64,
     store: Store,
     /// Batches that a silent store has not answered.
-    unanswered: VecDeque<Batch>,
-    journal: Saved,
+    unanswered: VecDeque<JournalBatch>,
+    journal: SavedState,
     rows: Vec<NewRecord>,
-    intents: BTreeMap<StepId, Intent>,
+    intents: BTreeMap<StepId, StepIntent>,
     /// When each reservation of the journal was made.
-    reserved_at: Vec<Tick>,
+    reserved_at: Vec<MonotonicTime>,
     /// Every step that was started and could hurt, by its intent.
-    acts: Vec<Intent>,
+    acts: Vec<StepIntent>,
     /// The first plan of the last preview.
     seen_plan: Option<String>,
     next_step: Option<Fate>,
@@ -83,8 +85,8 @@ pub struct Stage {
 }
 
 enum Happening {
-    Due(Target, ProbeKind),
-    Tell(Event),
+    Due(ProbeTarget, ProbeKind),
+    Tell(EngineEvent),
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -113,61 +115,72 @@ impl Stage {
         let mut clauses = rest.split("; ");
         let nodes: Vec<NodeName> = clauses.next().unwrap_or_default().split(' ').map(str::to_owned).collect();
         let mut own = ClusterSettings { nodes: nodes.clone(), ..ClusterSettings::default() };
-        own.sources = ProbeKind::common().filter(|kind| *kind != ProbeKind::Vip).collect();
+        own.enabled_probes = ProbeKind::common().filter(|kind| *kind != ProbeKind::Vip).collect();
         let (mut etcd_through_talos, mut held) = (false, credentials::CREDENTIALS.to_vec());
         let mut alone = Vec::new();
-        let mut settings = Settings { playbooks: PLAYBOOKS.clone()?, ..Settings::default() };
+        let mut settings = FleetSettings { playbooks: PLAYBOOKS.clone()?, ..FleetSettings::default() };
         for clause in clauses {
             match clause.split(' ').collect::<Vec<_>>().as_slice() {
-                ["vip"] => drop(own.sources.insert(ProbeKind::Vip)),
+                ["vip"] => drop(own.enabled_probes.insert(ProbeKind::Vip)),
                 ["vip-provider", "talos"] => own.vip_provider = Some(VipProvider::Talos),
                 ["vip-provider", "kube-vip"] => own.vip_provider = Some(VipProvider::KubeVip),
-                ["logs"] => drop(own.sources.insert(ProbeKind::Logs)),
-                ["snapshots"] => drop(own.sources.insert(ProbeKind::Snapshots)),
-                ["safety", "nets"] => drop(own.sources.insert(ProbeKind::SafetyNets)),
-                ["in", "vain", name] => own.not_armed.push(format!("defib will not run {name} by itself")),
-                ["hypervisor"] => own.sources.extend(ProbeKind::needing(Needs::Hypervisor)),
-                ["others", "at", "work"] => own.sources.extend(ProbeKind::needing(Needs::ClusterApi)),
+                ["logs"] => drop(own.enabled_probes.insert(ProbeKind::Logs)),
+                ["snapshots"] => drop(own.enabled_probes.insert(ProbeKind::Snapshots)),
+                ["safety", "nets"] => drop(own.enabled_probes.insert(ProbeKind::SafetyNets)),
+                ["in", "vain", name] => own.disallowed_reasons.push(format!("defib will not run {name} by itself")),
+                ["hypervisor"] => own.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::Hypervisor)),
+                ["others", "at", "work"] => {
+                    own.enabled_probes.extend(ProbeKind::requiring(ProbeRequirement::ClusterApi))
+                }
                 ["etcd", "through", "talos"] => {
                     etcd_through_talos = true;
-                    own.sources.retain(|kind| !matches!(kind.spec().needs, Needs::Etcd | Needs::EtcdMetrics));
+                    own.enabled_probes.retain(|kind| {
+                        !matches!(kind.spec().requires, ProbeRequirement::Etcd | ProbeRequirement::EtcdMetrics)
+                    });
                 }
                 ["canaries", count] => {
                     let count: usize = count.parse().map_err(|_| format!("`{count}` is no number"))?;
-                    settings.canaries = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
+                    settings.network_checks = (1..=count).map(|number| format!("192.0.2.25{number}")).collect();
                 }
-                ["observe"] => settings.mode = Mode::Observe,
-                ["ask"] => settings.mode = Mode::Ask,
-                ["act"] => settings.mode = Mode::Act,
-                ["once"] => settings.seen_once = true,
-                ["armed", "everything"] => own.armed = settings.playbooks.iter().map(|one| one.name.clone()).collect(),
+                ["observe"] => settings.mode = OperatingMode::Observe,
+                ["ask"] => settings.mode = OperatingMode::Ask,
+                ["act"] => settings.mode = OperatingMode::Act,
+                ["once"] => settings.one_shot = true,
+                ["armed", "everything"] => {
+                    own.allowed_playbooks = settings.playbooks.iter().map(|one| one.name.clone()).collect()
+                }
                 ["credentials", names @ ..] => {
                     (etcd_through_talos, held) =
                         (!names.contains(&"etcd") && names.contains(&"talos"), credentials::held(names)?);
-                    let suffice = |kind: &ProbeKind| credentials::suffice(names, kind.spec().needs);
-                    alone.extend(own.sources.iter().filter(|kind| kind.connects_alone() && !suffice(kind)));
-                    own.sources.retain(suffice);
+                    let suffice = |kind: &ProbeKind| credentials::suffice(names, kind.spec().requires);
+                    alone.extend(
+                        own.enabled_probes.iter().filter(|kind| kind.works_without_credential() && !suffice(kind)),
+                    );
+                    own.enabled_probes.retain(suffice);
                 }
-                ["armed", names @ ..] => own.armed = names.iter().map(ToString::to_string).collect(),
-                ["maintenance", day, from, "to", to, hold] => own.maintenance.push(window(day, from, to, hold)?),
+                ["armed", names @ ..] => own.allowed_playbooks = names.iter().map(ToString::to_string).collect(),
+                ["maintenance", day, from, "to", to, hold] => {
+                    own.maintenance_windows.push(window(day, from, to, hold)?)
+                }
                 ["threshold", finding, key, value] => {
-                    let rule = diagnosis::rule(finding).ok_or_else(|| format!("no finding is called {finding}"))?;
+                    let rule =
+                        diagnosis::find_rule(finding).ok_or_else(|| format!("no finding is called {finding}"))?;
                     defib::config::set_threshold(&mut own.thresholds, rule, key, value)?;
                 }
                 ["without", kinds @ ..] => {
                     for name in kinds {
-                        let kind = ProbeKind::named(name).ok_or_else(|| format!("no probe is called {name}"))?;
-                        own.sources.remove(&kind);
+                        let kind = ProbeKind::from_name(name).ok_or_else(|| format!("no probe is called {name}"))?;
+                        own.enabled_probes.remove(&kind);
                     }
                 }
                 _ => return Err(format!("a cluster knows no `{clause}`")),
             }
         }
-        let targets = targets(cluster, &own, &alone, &settings.canaries);
+        let targets = targets(cluster, &own, &alone, &settings.network_checks);
         settings.clusters.insert(cluster.to_owned(), own);
-        let now = Now { mono: Tick(0), wall: UnixMs(WALL_START_MS) };
+        let now = ClockReading { mono: MonotonicTime(0), wall: UnixMs(WALL_START_MS) };
         let mut stage = Stage {
-            fleet: Fleet::restore(&settings, &Saved::default(), now),
+            fleet: FleetEngine::restore(&settings, &SavedState::default(), now),
             settings,
             cluster: cluster.to_owned(),
             targets,
@@ -180,7 +193,7 @@ impl Stage {
             last_number: 0,
             store: Store::Well,
             unanswered: VecDeque::new(),
-            journal: Saved::default(),
+            journal: SavedState::default(),
             rows: Vec::new(),
             intents: BTreeMap::new(),
             reserved_at: Vec::new(),
@@ -213,17 +226,17 @@ impl Stage {
     }
 
     /// What the engine makes of the cluster now.
-    pub fn status(&self) -> Option<&Status> {
+    pub fn status(&self) -> Option<&ClusterStatus> {
         self.fleet.status(&self.cluster)
     }
 
     /// Whether the configuration has a source for this probe.
     pub fn has_source(&self, kind: ProbeKind) -> bool {
-        self.settings.clusters.get(&self.cluster).is_some_and(|cluster| cluster.sources.contains(&kind))
+        self.settings.clusters.get(&self.cluster).is_some_and(|cluster| cluster.enabled_probes.contains(&kind))
     }
 
     /// Every step that was started and could hurt.
-    pub fn acts(&self) -> &[Intent] {
+    pub fn acts(&self) -> &[StepIntent] {
         &self.acts
     }
 
@@ -248,8 +261,10 @@ impl Stage {
         }
         if let Some(reason) = words.strip_prefix("pause file: ") {
             let pause_file = (reason != "gone").then(|| reason.to_owned());
-            self.fleet
-                .handle(Event::Observer(ObserverHealth { pause_file, ..ObserverHealth::default() }), self.clocks());
+            self.fleet.handle(
+                EngineEvent::ObserverHealth(ObserverHealth { pause_file, ..ObserverHealth::default() }),
+                self.clocks(),
+            );
             return self.drain();
         }
         match words {
@@ -282,7 +297,7 @@ impl Stage {
 
     /// One more playbook, given as one line of YAML, before anything has happened.
     fn playbook(&mut self, yaml: &str) -> Result<(), String> {
-        if self.now > Tick(0) {
+        if self.now > MonotonicTime(0) {
             return Err("a playbook is given before time passes".to_owned());
         }
         let playbook = defib::playbook::parse(std::path::Path::new("scenario"), yaml).map_err(|why| why.to_string())?;
@@ -290,7 +305,7 @@ impl Stage {
             Some(known) => *known = playbook,
             None => self.settings.playbooks.push(playbook),
         }
-        self.fleet = Fleet::restore(&self.settings, &self.journal, self.clocks());
+        self.fleet = FleetEngine::restore(&self.settings, &self.journal, self.clocks());
         Ok(())
     }
 
@@ -300,8 +315,8 @@ impl Stage {
             ("at the next reservation", _) => self.at_reservation = Some(clauses.to_owned()),
             ("observer", _) if clauses.starts_with("late ") => {
                 let late = duration(&clauses["late ".len()..])?;
-                let health = ObserverHealth { late, pause_file: None };
-                self.fleet.handle(Event::Observer(health), self.clocks());
+                let health = ObserverHealth { timer_lag: late, pause_file: None };
+                self.fleet.handle(EngineEvent::ObserverHealth(health), self.clocks());
             }
             ("store", "well") => self.set_store(Store::Well),
             ("store", "refuses") => self.set_store(Store::Refuses),
@@ -319,9 +334,9 @@ impl Stage {
             }
             (node, "a held connection ends") => {
                 let (name, kind) = node.split_once(' ').ok_or_else(|| format!("of which probe of `{node}`?"))?;
-                let target = Target::Node(self.cluster.clone(), name.to_owned());
-                let kind = ProbeKind::named(kind).ok_or_else(|| format!("there is no probe `{kind}`"))?;
-                self.fleet.handle(Event::Suspected { target, kind }, self.clocks());
+                let target = ProbeTarget::Node(self.cluster.clone(), name.to_owned());
+                let kind = ProbeKind::from_name(kind).ok_or_else(|| format!("there is no probe `{kind}`"))?;
+                self.fleet.handle(EngineEvent::ConnectionLost { target, kind }, self.clocks());
                 return self.drain();
             }
             _ => self.world.set(subject, clauses, self.now)?,
@@ -331,8 +346,8 @@ impl Stage {
 
     fn run(&mut self, time: Duration) -> Result<(), String> {
         let end = self.now + time;
-        if end.since(Tick(0)) > LASTS_MAX {
-            return Err(format!("a scenario lasts {} at most", Human(LASTS_MAX)));
+        if end.since(MonotonicTime(0)) > LASTS_MAX {
+            return Err(format!("a scenario lasts {} at most", HumanDuration(LASTS_MAX)));
         }
         loop {
             let planned = self.agenda.keys().next().map(|(tick, _)| *tick);
@@ -344,7 +359,7 @@ impl Stage {
                 match entry.remove() {
                     Happening::Due(target, kind) => {
                         let took = self.ask(target.clone(), kind);
-                        self.plan(kind.every().max(took), Happening::Due(target, kind));
+                        self.plan(kind.interval().max(took), Happening::Due(target, kind));
                     }
                     Happening::Tell(event) => self.fleet.handle(event, self.clocks()),
                 }
@@ -376,7 +391,7 @@ impl Stage {
         Ok(())
     }
 
-    fn carry_out(&mut self, ready: Ready) {
+    fn carry_out(&mut self, ready: PollOutput) {
         if let Some(batch) = ready.batch {
             self.lines.extend(tell::batch(&batch, self.now, &self.full));
             self.reserved |= !batch.intents.is_empty();
@@ -385,11 +400,11 @@ impl Stage {
         for (target, kind) in ready.probes {
             self.ask(target, kind);
         }
-        for step in ready.start {
+        for step in ready.steps {
             self.start(&step);
         }
         for (_, reply) in ready.replies {
-            if let Reply::Preview(preview) = &reply {
+            if let CommandReply::Preview(preview) = &reply {
                 self.seen_plan = preview.plans.first().map(|plan| plan.fingerprint.clone());
             }
             self.lines.extend(tell::reply(&reply, self.now, &self.full));
@@ -397,38 +412,39 @@ impl Stage {
     }
 
     /// A probe leaves now; gives what it takes.
-    fn ask(&mut self, target: Target, kind: ProbeKind) -> Duration {
-        let relayed = self.etcd_through_talos && kind.spec().needs == Needs::EtcdOrTalos;
+    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) -> Duration {
+        let relayed = self.etcd_through_talos && kind.spec().requires == ProbeRequirement::EtcdOrTalos;
         let Some((seen, took)) = self.world.look(&target, kind, self.now, relayed) else { return Duration::ZERO };
         let seen = if self.alone.contains(&kind) { credentials::by_its_port(seen) } else { seen };
         let path = match self.world.load_balancer_port.filter(|_| kind == ProbeKind::Vip) {
-            _ if relayed => Path::Talos,
-            Some(port) => Path::LoadBalancer(port),
+            _ if relayed => ProbePath::Talos,
+            Some(port) => ProbePath::LoadBalancer(port),
             None => kind.spec().path,
         };
-        let observation = Observation { target, path, kind, sent: self.now, at: self.now + took, seen };
-        self.plan(took, Happening::Tell(Event::Observed(observation)));
+        let observation =
+            Observation { target, path, kind, sent_at: self.now, finished_at: self.now + took, outcome: seen };
+        self.plan(took, Happening::Tell(EngineEvent::Observed(observation)));
         took
     }
 
-    fn start(&mut self, step: &Step) {
+    fn start(&mut self, step: &StepPermit) {
         self.lines.push(tell::start(step, self.now));
         self.acts.extend(self.intents.get(step.id()).filter(|act| act.class != ActionClass::Harmless).cloned());
         let harmless = step.action().class() == ActionClass::Harmless;
         let fate = if harmless { None } else { self.next_step.take() };
         let (after, outcome) = match fate {
-            None => (DONE_AFTER, Outcome::Done("as asked".to_owned())),
-            Some(Fate::Takes(time)) => (time, Outcome::Done("as asked".to_owned())),
-            Some(Fate::Fails(why)) => (DONE_AFTER, Outcome::Failed(why)),
-            Some(Fate::Refused(why)) => (DONE_AFTER, Outcome::Refused(why)),
-            Some(Fate::CutOff) => (DONE_AFTER, Outcome::Unknown("no clear answer: reset".to_owned())),
+            None => (DONE_AFTER, StepOutcome::Done("as asked".to_owned())),
+            Some(Fate::Takes(time)) => (time, StepOutcome::Done("as asked".to_owned())),
+            Some(Fate::Fails(why)) => (DONE_AFTER, StepOutcome::Failed(why)),
+            Some(Fate::Refused(why)) => (DONE_AFTER, StepOutcome::Refused(why)),
+            Some(Fate::CutOff) => (DONE_AFTER, StepOutcome::Unknown("no clear answer: reset".to_owned())),
             Some(Fate::NeverReports) => return,
         };
-        let event = Event::Ended { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
+        let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
         self.plan(after, Happening::Tell(event));
     }
 
-    fn store(&mut self, batch: Batch) {
+    fn store(&mut self, batch: JournalBatch) {
         match self.store {
             Store::Silent => self.unanswered.push_back(batch),
             Store::Refuses => self.answer_batch(&batch, Err("the disk is full".to_owned())),
@@ -446,24 +462,28 @@ impl Stage {
         }
     }
 
-    fn answer_batch(&mut self, batch: &Batch, result: Result<(), String>) {
-        let event = Event::Stored { cluster: batch.cluster.clone(), batch: batch.id, result };
+    fn answer_batch(&mut self, batch: &JournalBatch, result: Result<(), String>) {
+        let event = EngineEvent::BatchStored { cluster: batch.cluster.clone(), batch: batch.id, result };
         self.plan(STORED_AFTER, Happening::Tell(event));
     }
 
     /// What the journal keeps for a next process.
-    fn write(&mut self, batch: &Batch) {
+    fn write(&mut self, batch: &JournalBatch) {
         let number = |id: &str| id.split('-').nth(1).and_then(|number| number.parse().ok()).unwrap_or(0);
         for record in &batch.records {
-            let row = records::row(record, &batch.cluster, batch.at, None);
+            let row = records::row(record, &batch.cluster, batch.timestamp, None);
             restore::apply_record(&mut self.journal, &row, None);
             self.rows.push(row);
             match record {
-                Record::Incident { incident, .. } => raise(&mut self.journal.last_incident, batch, number(incident)),
-                Record::Decision { run, .. } | Record::Announced { run, .. } => {
+                JournalRecord::Incident { incident, .. } => {
+                    raise(&mut self.journal.last_incident, batch, number(incident))
+                }
+                JournalRecord::Decision { run, .. } | JournalRecord::Announced { run, .. } => {
                     raise(&mut self.journal.last_run, batch, number(run))
                 }
-                Record::Route { route, .. } => drop(self.journal.routes.insert(batch.cluster.clone(), route.clone())),
+                JournalRecord::Route { route, .. } => {
+                    drop(self.journal.routes.insert(batch.cluster.clone(), route.clone()))
+                }
                 _ => {}
             }
         }
@@ -488,7 +508,7 @@ impl Stage {
             let text = format!("{}: no outcome, so unknown, and spent", tell::intent(&intent));
             self.lines.push(tell::line(self.now, "journal", &text));
         }
-        self.fleet = Fleet::restore(&self.settings, &self.journal, self.clocks());
+        self.fleet = FleetEngine::restore(&self.settings, &self.journal, self.clocks());
         self.begin_probing();
     }
 
@@ -503,17 +523,18 @@ impl Stage {
         self.agenda.insert((self.now + after, self.last_number), happening);
     }
 
-    fn clocks(&self) -> Now {
+    fn clocks(&self) -> ClockReading {
         let mono_ms = i64::try_from(self.now.0).unwrap_or(i64::MAX);
-        Now { mono: self.now, wall: UnixMs(WALL_START_MS + mono_ms + self.wall_moved_ms) }
+        ClockReading { mono: self.now, wall: UnixMs(WALL_START_MS + mono_ms + self.wall_moved_ms) }
     }
 
     /// In mode observe: what it would do, said once while it would.
     fn tell_would(&mut self) {
-        let Some(status) = self.fleet.status(&self.cluster).filter(|_| self.settings.mode == Mode::Observe) else {
+        let Some(status) = self.fleet.status(&self.cluster).filter(|_| self.settings.mode == OperatingMode::Observe)
+        else {
             return;
         };
-        let would = status.decisions.iter().filter(|decision| decision.would());
+        let would = status.decisions.iter().filter(|decision| decision.would_run());
         let would: BTreeSet<_> = would.map(|one| (one.playbook.clone(), one.node.clone())).collect();
         for (playbook, node) in would.difference(&self.would) {
             self.lines.push(tell::line(self.now, "would", &format!("{playbook} {node}")));
@@ -523,7 +544,7 @@ impl Stage {
 }
 
 /// `thu 00:10 to 00:20 disruptive`, in UTC.
-fn window(day: &str, from: &str, to: &str, hold: &str) -> Result<Maintenance, String> {
+fn window(day: &str, from: &str, to: &str, hold: &str) -> Result<MaintenanceWindow, String> {
     let minutes = |text: &str| {
         let (hours, minutes) = text.split_once(':')?;
         Some(hours.parse::<u64>().ok()? * 60 + minutes.parse::<u64>().ok()?)
@@ -533,22 +554,22 @@ fn window(day: &str, from: &str, to: &str, hold: &str) -> Result<Maintenance, St
     let mut days = [false; 7];
     let names = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
     *names.iter().position(|name| *name == day).and_then(|index| days.get_mut(index)).ok_or_else(wrong)? = true;
-    Ok(Maintenance {
+    Ok(MaintenanceWindow {
         days,
-        from: Duration::from_secs(began * 60),
+        start: Duration::from_secs(began * 60),
         length: Duration::from_secs((ended - began) * 60),
         offset_minutes: 0,
-        shifts: Vec::new(),
-        holds: match hold {
+        offset_transitions: Vec::new(),
+        blocks_from: match hold {
             "everything" => ActionClass::Service,
             "disruptive" => ActionClass::Disruptive,
             _ => return Err(wrong()),
         },
-        words: format!("{day} {from} to {to} UTC"),
+        description: format!("{day} {from} to {to} UTC"),
     })
 }
 
-fn raise(numbers: &mut BTreeMap<ClusterId, u64>, batch: &Batch, number: u64) {
+fn raise(numbers: &mut BTreeMap<ClusterId, u64>, batch: &JournalBatch, number: u64) {
     let known = numbers.entry(batch.cluster.clone()).or_default();
     *known = number.max(*known);
 }
@@ -559,9 +580,9 @@ fn targets(
     settings: &ClusterSettings,
     alone: &[ProbeKind],
     canaries: &[String],
-) -> Vec<(Target, ProbeKind)> {
+) -> Vec<(ProbeTarget, ProbeKind)> {
     let cluster = cluster.to_owned();
     let of = |&kind: &ProbeKind| kind.targets(&cluster, &settings.nodes).into_iter().map(move |target| (target, kind));
-    let canaries = canaries.iter().map(|address| (Target::Canary(address.clone()), ProbeKind::Canary));
-    settings.sources.iter().chain(alone).flat_map(of).chain(canaries).collect()
+    let canaries = canaries.iter().map(|address| (ProbeTarget::NetworkCheck(address.clone()), ProbeKind::Canary));
+    settings.enabled_probes.iter().chain(alone).flat_map(of).chain(canaries).collect()
 }

@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 
 use defib_engine::action::ActionClass;
+use defib_engine::blocker::{Blocker, WHEN_CONDITION};
 use defib_engine::check::{GUARDS, REQUIREMENTS};
-use defib_engine::command::{Plan, Preview, Reply};
+use defib_engine::command::{CommandReply, RecoveryPlan, RecoveryPreview};
 use defib_engine::diagnosis;
-use defib_engine::event::Step;
-use defib_engine::hold::{Hold, WHEN};
-use defib_engine::record::{Batch, Intent, Order, Record, StepId};
-use defib_engine::status::{Status, Unknown};
-use defib_engine::time::Tick;
+use defib_engine::event::StepPermit;
+use defib_engine::record::{JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent};
+use defib_engine::status::{ClusterStatus, UnknownCondition};
+use defib_engine::time::MonotonicTime;
 
 /// The findings and checks whose sentences a scenario shows in full.
 #[derive(Clone, Debug, Default)]
@@ -28,9 +28,9 @@ const MORE: &str = "# In full: ";
 impl InFull {
     /// Every finding, check and change.
     pub(crate) fn everything() -> InFull {
-        let rules = diagnosis::ALL.iter().map(|rule| rule.name);
+        let rules = diagnosis::ALL_RULES.iter().map(|rule| rule.name);
         let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check| check.name);
-        InFull(rules.chain(checks).chain([WHEN, CHANGED]).collect())
+        InFull(rules.chain(checks).chain([WHEN_CONDITION, CHANGED]).collect())
     }
 
     /// Those that the file's name begins with, after its kind: `guard-quorum-single` shows `quorum`. And those that a
@@ -65,13 +65,13 @@ impl InFull {
     }
 
     /// A block as people read it, or the name of its check.
-    fn held(&self, hold: &Hold) -> String {
+    fn held(&self, hold: &Blocker) -> String {
         if self.has(hold.check) { hold.to_string() } else { hold.check.to_owned() }
     }
 }
 
 /// `00:31.2 finding  …`: minutes, seconds, tenths.
-pub(crate) fn line(at: Tick, label: &str, text: &str) -> String {
+pub(crate) fn line(at: MonotonicTime, label: &str, text: &str) -> String {
     let tenths = at.0 / 100;
     format!("{:02}:{:02}.{} {label:<8} {text}", tenths / 600, tenths / 10 % 60, tenths % 10)
 }
@@ -80,11 +80,11 @@ pub(crate) fn line(at: Tick, label: &str, text: &str) -> String {
 const CHECKS_IN_A_LINE: usize = 8;
 
 /// What a batch writes down: its account, then the outcomes that the account does not tell, then its intents.
-pub(crate) fn batch(batch: &Batch, at: Tick, full: &InFull) -> Vec<String> {
+pub(crate) fn batch(batch: &JournalBatch, at: MonotonicTime, full: &InFull) -> Vec<String> {
     let mut told: BTreeSet<&StepId> = BTreeSet::new();
     let mut lines = Vec::new();
     for one in &batch.records {
-        if let Record::Outcome { step, .. } = one {
+        if let JournalRecord::Outcome { step, .. } = one {
             told.insert(step);
         }
         lines.extend(record(one, at, full));
@@ -97,26 +97,28 @@ pub(crate) fn batch(batch: &Batch, at: Tick, full: &InFull) -> Vec<String> {
 }
 
 /// `prod/R-1/2 restart-service kubelet on cp1`.
-pub(crate) fn intent(intent: &Intent) -> String {
+pub(crate) fn intent(intent: &StepIntent) -> String {
     format!("{} {} on {}", intent.step, intent.action, intent.node)
 }
 
-fn record(record: &Record, at: Tick, full: &InFull) -> Vec<String> {
+fn record(record: &JournalRecord, at: MonotonicTime, full: &InFull) -> Vec<String> {
     let one = |label: &str, text: String| vec![line(at, label, &text)];
     match record {
-        Record::Finding { key, opened: true, text, .. } => {
+        JournalRecord::Finding { key, opened: true, text, .. } => {
             one("finding", format!("{key}{}", full.said(key.rule, text)))
         }
-        Record::Finding { key, opened: false, text, .. } => one("cleared", format!("{key}: {text}")),
-        Record::Incident { incident, state, text, .. } => one("incident", format!("{incident} {state}: {text}")),
-        Record::Hold { playbook, node, check, raised: true, text, lifts, .. } => {
+        JournalRecord::Finding { key, opened: false, text, .. } => one("cleared", format!("{key}: {text}")),
+        JournalRecord::Incident { incident, state, text, .. } => one("incident", format!("{incident} {state}: {text}")),
+        JournalRecord::Blocker { playbook, node, check, raised: true, text, unblock_condition: lifts, .. } => {
             one("hold", format!("{playbook} {node}: {check}{}", full.said(check, format!("{text}; {lifts}"))))
         }
-        Record::Hold { playbook, node, check, raised: false, .. } => {
+        JournalRecord::Blocker { playbook, node, check, raised: false, .. } => {
             one("lifted", format!("{playbook} {node}: {check}"))
         }
-        Record::Announced { run, playbook, node, text } => one("announce", format!("{run} {playbook} {node}: {text}")),
-        Record::Decision { run, incident, playbook, node, by, passed, unproven: _ } => {
+        JournalRecord::Announced { run, playbook, node, text } => {
+            one("announce", format!("{run} {playbook} {node}: {text}"))
+        }
+        JournalRecord::Decision { run, incident, playbook, node, operator: by, passed_checks: passed, unproven: _ } => {
             let incident = incident.as_deref().unwrap_or("no incident");
             let by = by.as_ref().map_or_else(String::new, |by| format!(", by {by}"));
             let mut lines = one("decision", format!("{run} {playbook} {node} for {incident}{by}"));
@@ -126,63 +128,65 @@ fn record(record: &Record, at: Tick, full: &InFull) -> Vec<String> {
             lines.extend(names.chunks(CHECKS_IN_A_LINE).map(|names| format!("{:17}{}", "", names.join(", "))));
             lines
         }
-        Record::Harm(harm) => one("harm", harm.to_string()),
-        Record::Changed(change) if full.has(CHANGED) => one("changed", change.text.clone()),
-        Record::Changed(_) => Vec::new(),
-        Record::Route { text, .. } => one("route", text.clone()),
-        Record::Command { by, order } => one("command", format!("{}, by {by}", ordered(order))),
-        Record::Run { run, state, text, .. } => one("run", format!("{run} {state}: {text}")),
-        Record::Outcome { step, action, outcome, .. } => {
+        JournalRecord::Harm(harm) => one("harm", harm.to_string()),
+        JournalRecord::Changed(change) if full.has(CHANGED) => one("changed", change.text.clone()),
+        JournalRecord::Changed(_) => Vec::new(),
+        JournalRecord::Route { text, .. } => one("route", text.clone()),
+        JournalRecord::Command { operator: by, command: order } => {
+            one("command", format!("{}, by {by}", ordered(order)))
+        }
+        JournalRecord::Run { run, state, text, .. } => one("run", format!("{run} {state}: {text}")),
+        JournalRecord::Outcome { step, action, outcome, .. } => {
             one("outcome", format!("{step} {action} {}: {}", outcome.name(), outcome.detail()))
         }
     }
 }
 
-fn ordered(order: &Order) -> String {
+fn ordered(order: &RecordedCommand) -> String {
     match order {
-        Order::Pause { reason, until, .. } => format!("pause until {}: {reason}", until.0),
-        Order::Resume => "resume".to_owned(),
-        Order::Ack { playbook, node } => format!("ack {playbook} {node}"),
-        Order::Recover { run, playbook, node, .. } => format!("recover {run} {playbook} {node}"),
+        RecordedCommand::Pause { reason, until, .. } => format!("pause until {}: {reason}", until.0),
+        RecordedCommand::Resume => "resume".to_owned(),
+        RecordedCommand::Ack { playbook, node } => format!("ack {playbook} {node}"),
+        RecordedCommand::Recover { run, playbook, node, .. } => format!("recover {run} {playbook} {node}"),
     }
 }
 
 /// What a person is answered.
-pub(crate) fn reply(reply: &Reply, at: Tick, full: &InFull) -> Vec<String> {
+pub(crate) fn reply(reply: &CommandReply, at: MonotonicTime, full: &InFull) -> Vec<String> {
     let one = |text: String| vec![line(at, "reply", &text)];
-    let with = |word: &str, preview: &Preview| {
+    let with = |word: &str, preview: &RecoveryPreview| {
         let mut lines = one(word.to_owned());
         lines.extend(preview.plans.iter().flat_map(|one| plan(one, full)));
         lines
     };
     match reply {
-        Reply::Done(text) => one(format!("done: {text}")),
-        Reply::Preview(preview) => with("preview", preview),
-        Reply::Started { run } => one(format!("started {run}")),
-        Reply::Held(preview) => with("held", preview),
-        Reply::Changed(preview) => with("changed", preview),
-        Reply::Nothing(text) => one(format!("nothing: {text}")),
-        Reply::Refused(text) => one(format!("refused: {text}")),
+        CommandReply::Done(text) => one(format!("done: {text}")),
+        CommandReply::Preview(preview) => with("preview", preview),
+        CommandReply::Started { run } => one(format!("started {run}")),
+        CommandReply::Blocked(preview) => with("held", preview),
+        CommandReply::PlanChanged(preview) => with("changed", preview),
+        CommandReply::NothingToDo(text) => one(format!("nothing: {text}")),
+        CommandReply::Refused(text) => one(format!("refused: {text}")),
     }
 }
 
-fn plan(plan: &Plan, full: &InFull) -> Vec<String> {
-    let called = plan.called_for.as_ref().map_or_else(String::new, |key| format!(" for {key}"));
-    let would = if plan.would() { "would run" } else { "held" };
+fn plan(plan: &RecoveryPlan, full: &InFull) -> Vec<String> {
+    let called = plan.trigger.as_ref().map_or_else(String::new, |key| format!(" for {key}"));
+    let would = if plan.would_run() { "would run" } else { "held" };
     let mut lines = vec![format!("{:17}{} {} {would}{called}; {}", "", plan.playbook, plan.node, plan.limits)];
-    lines.extend(plan.judgement.holds.iter().map(|hold| format!("{:19}{}", "", full.held(hold))));
+    lines.extend(plan.check_results.blockers.iter().map(|hold| format!("{:19}{}", "", full.held(hold))));
     lines
 }
 
 /// A step that was handed out.
-pub(crate) fn start(step: &Step, at: Tick) -> String {
+pub(crate) fn start(step: &StepPermit, at: MonotonicTime) -> String {
     let harmless = if step.action().class() == ActionClass::Harmless { " (harmless)" } else { "" };
     line(at, "start", &format!("{} {} on {}{harmless}", step.id(), step.action(), step.node()))
 }
 
 /// Everything that is open, held and under way, and which outages cannot be judged; with `all`, every finding that
 /// cannot be. A new finding that some worlds leave unknown then changes only the scenarios that are about it.
-pub(crate) fn status(status: &Status, at: Tick, all: bool, full: &InFull) -> Vec<String> {
+pub(crate) fn status(status: &ClusterStatus, at: MonotonicTime, all: bool, full: &InFull) -> Vec<String> {
     let mut lines = Vec::new();
     for finding in &status.findings {
         let causes: Vec<_> = finding.explained_by.iter().map(ToString::to_string).collect();
@@ -190,8 +194,8 @@ pub(crate) fn status(status: &Status, at: Tick, all: bool, full: &InFull) -> Vec
         let said = full.said(finding.key.rule, finding.evidence(status.now));
         lines.push(line(at, "open", &format!("{}{said}{because}", finding.key)));
     }
-    let unknown = status.unknown.iter().filter(|one| all || one.class.hurts());
-    let why = |one: &Unknown| full.said(one.key.rule, &one.why);
+    let unknown = status.unknown.iter().filter(|one| all || one.class.is_failure());
+    let why = |one: &UnknownCondition| full.said(one.key.rule, &one.reason);
     lines.extend(unknown.map(|one| line(at, "unknown", &format!("{}{}", one.key, why(one)))));
     for incident in &status.incidents {
         let findings: Vec<_> = incident.findings.iter().map(ToString::to_string).collect();
@@ -200,9 +204,10 @@ pub(crate) fn status(status: &Status, at: Tick, all: bool, full: &InFull) -> Vec
     }
     for decision in &status.decisions {
         let (playbook, node) = (&decision.playbook, &decision.node);
-        let (told, named): (Vec<_>, Vec<_>) = decision.judgement.holds.iter().partition(|hold| full.has(hold.check));
+        let (told, named): (Vec<_>, Vec<_>) =
+            decision.check_results.blockers.iter().partition(|hold| full.has(hold.check));
         for hold in told {
-            let lifts = hold.lifts.describe(status.now.mono);
+            let lifts = hold.unblock_condition.describe(status.now.mono);
             lines.push(line(at, "held", &format!("{playbook} {node}: {hold}; {lifts}")));
         }
         if !named.is_empty() {
@@ -221,18 +226,26 @@ pub(crate) fn status(status: &Status, at: Tick, all: bool, full: &InFull) -> Vec
         lines.push(line(at, "run", &format!("{} {} {}: {}", run.id, run.playbook, run.node, run.phase)));
     }
     if status.route.direct {
-        lines.push(line(at, "route", &status.route.words()));
+        lines.push(line(at, "route", &status.route.describe()));
     }
-    if !status.store_answers {
+    if !status.journal_available {
         lines.push(line(at, "journal", "does not answer"));
     }
-    if let Some(one) = &status.restoration {
-        let from = one.from.as_ref().map_or_else(|why| format!("from nobody: {why}"), |node| format!("from {node}"));
-        let needed =
-            if one.missing == 1 { "1 voter more is".to_owned() } else { format!("{} voters more are", one.missing) };
-        lines.push(line(at, "restore", &format!("{from}; {needed} needed for quorum; mute: {}", one.mute.join(", "))));
+    if let Some(one) = &status.restore_plan {
+        let from =
+            one.restore_from.as_ref().map_or_else(|why| format!("from nobody: {why}"), |node| format!("from {node}"));
+        let needed = if one.missing_voters == 1 {
+            "1 voter more is".to_owned()
+        } else {
+            format!("{} voters more are", one.missing_voters)
+        };
+        lines.push(line(
+            at,
+            "restore",
+            &format!("{from}; {needed} needed for quorum; mute: {}", one.unresponsive.join(", ")),
+        ));
         for copy in &one.copies {
-            let told = copy.told.map_or_else(|| "never heard".to_owned(), |(index, _)| format!("index {index}"));
+            let told = copy.last_index.map_or_else(|| "never heard".to_owned(), |(index, _)| format!("index {index}"));
             lines.push(line(at, "copy", &format!("{} {told}, source {}", copy.node, copy.source.name())));
         }
     }

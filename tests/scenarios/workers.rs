@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::observation::{
-    NodeLeases, OomKill, StoppedBy, VmState, Worker, WorkerMachine, WorkerVm, Workers as Facts,
+    NodeLeases, OomKill, VmState, VmStopInitiator, WorkerMachine, WorkerNode, WorkerPool as Facts, WorkerVm,
 };
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 
 const MIB: u64 = 1024 * 1024;
 const VERSION: &str = "v1.34.4";
@@ -20,9 +20,9 @@ pub(super) struct Workers {
 
 #[derive(Default)]
 struct Said {
-    worker: Worker,
-    changed: Tick,
-    killed: Option<(String, Tick)>,
+    worker: WorkerNode,
+    changed: MonotonicTime,
+    killed: Option<(String, MonotonicTime)>,
 }
 
 impl Workers {
@@ -33,10 +33,10 @@ impl Workers {
     }
 
     /// `worker NAME: clause`.
-    pub(super) fn set(&mut self, name: &str, clause: &str, now: Tick) -> Result<bool, String> {
+    pub(super) fn set(&mut self, name: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         let said = self.workers.entry(name.to_owned()).or_default();
         let number = |word: &str| word.parse::<u64>().map_err(|_| format!("`{word}` is no number"));
-        let Worker { lost, changes, version, machine, vm, .. } = &mut said.worker;
+        let WorkerNode { lost, transitions: changes, version, machine, vm, .. } = &mut said.worker;
         let usual = WorkerMachine {
             memory_total_bytes: 2_048 * MIB,
             memory_available_bytes: 1_024 * MIB,
@@ -50,9 +50,9 @@ impl Workers {
             ["on", host] => vm.get_or_insert(on).host = host.to_owned(),
             ["vm", "waits", percent, "%"] => vm.get_or_insert(on).pressure_cpu_percent = percent.parse().ok(),
             ["vm", "killed"] | ["vm", "stopped", "by", _] => {
-                let by = clause.strip_prefix("vm stopped by ").map(|who| StoppedBy::Person(who.to_owned()));
+                let by = clause.strip_prefix("vm stopped by ").map(|who| VmStopInitiator::User(who.to_owned()));
                 let vm = vm.get_or_insert(on);
-                (vm.state, vm.stopped_by) = (VmState::Stopped, by.or(Some(StoppedBy::Itself)));
+                (vm.state, vm.stopped_by) = (VmState::Stopped, by.or(Some(VmStopInitiator::Guest)));
             }
             ["rebooted"] => machine.get_or_insert(usual).booted_ago = Duration::ZERO,
             ["status", "version", now] => {
@@ -73,8 +73,8 @@ impl Workers {
     pub(super) fn facts<'a>(
         &self,
         control_planes: impl Iterator<Item = &'a String>,
-        (stopped, all, since): (u64, u64, Tick),
-        sent: Tick,
+        (stopped, all, since): (u64, u64, MonotonicTime),
+        sent: MonotonicTime,
     ) -> Facts {
         let leases = super::leases::of_nodes((stopped, all, since), sent);
         let silent = if leases.most_stopped() { 0 } else { leases.stopped };
@@ -83,30 +83,30 @@ impl Workers {
             let said = self.workers.get(&name);
             let mut worker = said.map(|said| said.told(sent)).unwrap_or_default();
             if number > all - silent {
-                let changed_ago = sent.since(since).saturating_sub(NodeLeases::STILL_AFTER);
-                worker = Worker { lost: true, changes: worker.changes + 1, changed_ago, ..worker };
+                let changed_ago = sent.since(since).saturating_sub(NodeLeases::STALE_AFTER);
+                worker = WorkerNode { lost: true, transitions: worker.transitions + 1, changed_ago, ..worker };
             }
-            let remembered = worker.lost || worker.changes > 0 && worker.changed_ago < Facts::REMEMBERED_FOR;
-            remembered.then(|| Worker { name, address: Some(format!("192.0.2.2{number}")), ..worker })
+            let remembered = worker.lost || worker.transitions > 0 && worker.changed_ago < Facts::HISTORY_WINDOW;
+            remembered.then(|| WorkerNode { name, address: Some(format!("192.0.2.2{number}")), ..worker })
         };
-        let troubled: Vec<Worker> = (1..=all).filter_map(one).collect();
+        let troubled: Vec<WorkerNode> = (1..=all).filter_map(one).collect();
         let lost = troubled.iter().filter(|worker| worker.lost).count() as u64;
         let is_ready = |name: &String| (name.clone(), self.control_plane_ready.get(name) != Some(&false));
         Facts {
-            all: Some(all),
+            total: Some(all),
             lost,
-            troubled,
-            well_versions: vec![VERSION.to_owned()],
+            unhealthy: troubled,
+            healthy_versions: vec![VERSION.to_owned()],
             control_plane_ready: control_planes.map(is_ready).collect(),
         }
     }
 }
 
 impl Said {
-    fn told(&self, sent: Tick) -> Worker {
-        let mut worker = Worker { changed_ago: sent.since(self.changed), ..self.worker.clone() };
+    fn told(&self, sent: MonotonicTime) -> WorkerNode {
+        let mut worker = WorkerNode { changed_ago: sent.since(self.changed), ..self.worker.clone() };
         if let Some((machine, (process, at))) = worker.machine.as_mut().zip(self.killed.clone()) {
-            machine.oom_kills.push(OomKill { process, ago: sent.since(at), ..OomKill::default() });
+            machine.oom_kills.push(OomKill { process, age: sent.since(at), ..OomKill::default() });
         }
         worker
     }

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::observation::{
-    Credential, Facts, Failure, Logs, Needs, NodeName, ProbeKind, SafetyNets, Seen, Snapshot, Snapshots, Stage, Target,
-    Vip, Why,
+    CredentialInfo, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget,
+    ShippedLogs, SnapshotInfo, SnapshotStatus, SubsystemHealth, TimeoutStage, UnknownCause, VipStatus,
 };
-use defib_engine::time::{Tick, UnixMs};
+use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::answer::{Answer, answer};
 use super::credentials::{self, CREDENTIALS, Held};
@@ -41,16 +41,16 @@ pub(crate) struct World {
     canaries: Answer,
     pub(super) quorum_lost: bool,
     /// How many node leases have stopped, of how many that moved, and since when.
-    pub(super) leases: (u64, u64, Tick),
+    pub(super) leases: (u64, u64, MonotonicTime),
     workers: Workers,
     cut_off: bool,
     /// Who holds the virtual address, and whether it is ready behind it.
     holder: (NodeName, bool),
-    credentials: Vec<Credential>,
+    credentials: Vec<CredentialInfo>,
     /// For what we have one.
     held: Held,
-    snapshots: Snapshots,
-    nets: SafetyNets,
+    snapshots: SnapshotStatus,
+    nets: SubsystemHealth,
 }
 
 impl World {
@@ -64,14 +64,14 @@ impl World {
             load_balancer_port: None,
             canaries: Answer::Well,
             quorum_lost: false,
-            leases: (0, 6, Tick(0)),
+            leases: (0, 6, MonotonicTime(0)),
             workers: Workers::default(),
             cut_off: false,
             holder: (nodes.first().cloned().unwrap_or_default(), true),
             credentials: credentials::own(&held),
             held,
-            snapshots: snapshots(Tick(0)),
-            nets: SafetyNets::default(),
+            snapshots: snapshots(MonotonicTime(0)),
+            nets: SubsystemHealth::default(),
         }
     }
 
@@ -86,7 +86,7 @@ impl World {
     }
 
     /// `SUBJECT: clause, clause`: the world as it is from `now` on.
-    pub(crate) fn set(&mut self, subject: &str, clauses: &str, now: Tick) -> Result<(), String> {
+    pub(crate) fn set(&mut self, subject: &str, clauses: &str, now: MonotonicTime) -> Result<(), String> {
         // A line of a log may have commas, so it is the last clause.
         let quoted = if subject.ends_with(" kernel") { Some(0) } else { clauses.find("says ") };
         let (plain, quoted) = clauses.split_at(quoted.unwrap_or(clauses.len()));
@@ -113,7 +113,7 @@ impl World {
         Ok(())
     }
 
-    fn set_whole(&mut self, subject: &str, clause: &str, now: Tick) -> Result<bool, String> {
+    fn set_whole(&mut self, subject: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         match (subject, clause) {
             ("vip", _) if clause.starts_with("held by ") => {
                 self.holder.0 = clause["held by ".len()..].to_owned();
@@ -135,13 +135,13 @@ impl World {
         Ok(true)
     }
 
-    fn set_snapshots(&mut self, clause: &str, now: Tick) -> Result<bool, String> {
+    fn set_snapshots(&mut self, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
             ["none"] => self.snapshots.newest = None,
-            ["taken"] => self.snapshots.newest = Some(Snapshot { at: wall(now), bytes: 40_000_000 }),
-            ["every", time] => self.snapshots.every = duration(time)?,
-            ["succeed"] => self.snapshots.failed = None,
-            ["fail", why @ ..] => self.snapshots.failed = Some(why.join(" ")),
+            ["taken"] => self.snapshots.newest = Some(SnapshotInfo { taken_at: wall(now), bytes: 40_000_000 }),
+            ["every", time] => self.snapshots.interval = duration(time)?,
+            ["succeed"] => self.snapshots.last_error = None,
+            ["fail", why @ ..] => self.snapshots.last_error = Some(why.join(" ")),
             _ => return Ok(false),
         }
         Ok(true)
@@ -149,38 +149,42 @@ impl World {
 
     fn set_nets(&mut self, clause: &str) -> bool {
         match clause.strip_prefix("fail ") {
-            Some(why) => self.nets.broken.push(why.to_owned()),
-            None if clause == "work" => self.nets.broken.clear(),
+            Some(why) => self.nets.problems.push(why.to_owned()),
+            None if clause == "work" => self.nets.problems.clear(),
             None => return false,
         }
         true
     }
 
     /// They are listened for from the beginning.
-    fn logs(&self, sent: Tick) -> Logs {
+    fn logs(&self, sent: MonotonicTime) -> ShippedLogs {
         let last = |(name, node): (&NodeName, &Node)| {
             let last = node.last_line.unwrap_or(sent);
-            (last > Tick(0)).then(|| (name.clone(), sent.since(last)))
+            (last > MonotonicTime(0)).then(|| (name.clone(), sent.since(last)))
         };
         let said = |(name, node): (&NodeName, &Node)| Some((name.clone(), node.written.of_what_it_sends(sent)?));
         let kernel = self.nodes.iter().filter_map(said).collect();
-        Logs { listening_for: sent.since(Tick(0)), silent_for: self.nodes.iter().filter_map(last).collect(), kernel }
+        ShippedLogs {
+            listening_for: sent.since(MonotonicTime(0)),
+            last_line_age: self.nodes.iter().filter_map(last).collect(),
+            kernel,
+        }
     }
 
-    fn set_credential(&mut self, what: &str, clause: &str, now: Tick) -> Result<bool, String> {
+    fn set_credential(&mut self, what: &str, clause: &str, now: MonotonicTime) -> Result<bool, String> {
         if !CREDENTIALS.contains(&what) {
             return Err(format!("we have no credential for {what}"));
         }
         // Of one that is not held in this play nothing can be true.
-        let Some(credential) = self.credentials.iter_mut().find(|one| one.what == what) else { return Ok(true) };
+        let Some(credential) = self.credentials.iter_mut().find(|one| one.purpose == what) else { return Ok(true) };
         match clause.split(' ').collect::<Vec<_>>().as_slice() {
             ["ends", "in", time] => credential.not_after = Some(wall(now).after(duration(time)?)),
             ["authority", "ends", "in", time] => {
-                credential.authority_not_after = Some(wall(now).after(duration(time)?));
+                credential.ca_not_after = Some(wall(now).after(duration(time)?));
             }
             ["unreadable"] => credential.problem = Some("cannot be read".to_owned()),
             ["readable"] => credential.problem = None,
-            ["names", "the", "vip"] => credential.names_vip = true,
+            ["names", "the", "vip"] => credential.uses_vip = true,
             ["has", roles @ ..] => credential.groups = roles.iter().map(|role| (*role).to_owned()).collect(),
             _ => return Ok(false),
         }
@@ -189,35 +193,41 @@ impl World {
 
     /// What a probe that leaves at `sent` will have seen, and how long that takes; none where it never comes back.
     /// `relayed`: Talos asks etcd for us.
-    pub(crate) fn look(&self, target: &Target, kind: ProbeKind, sent: Tick, relayed: bool) -> Option<(Seen, Duration)> {
+    pub(crate) fn look(
+        &self,
+        target: &ProbeTarget,
+        kind: ProbeKind,
+        sent: MonotonicTime,
+        relayed: bool,
+    ) -> Option<(ProbeOutcome, Duration)> {
         let mute = self.cut_off || target.node().is_some_and(|node| self.nodes.get(node).is_none_or(|n| n.unreachable));
         let answer = match target {
-            Target::Own(_) => Answer::Well,
-            Target::Node(_, node) if kind.spec().needs == Needs::Hypervisor && !self.cut_off => {
+            ProbeTarget::Local(_) => Answer::Well,
+            ProbeTarget::Node(_, node) if kind.spec().requires == ProbeRequirement::Hypervisor && !self.cut_off => {
                 self.hypervisors.answer(node)
             }
-            Target::Node(_, node) if kind == ProbeKind::ClusterApi && !self.cut_off => self.answer(node, kind),
-            _ if mute => Answer::Fails(Failure::Timeout(Stage::Connect)),
-            Target::Vip(_) => self.vip.clone(),
-            Target::Canary(_) => self.canaries.clone(),
-            Target::Node(_, node) if relayed => {
+            ProbeTarget::Node(_, node) if kind == ProbeKind::ClusterApi && !self.cut_off => self.answer(node, kind),
+            _ if mute => Answer::Fails(ProbeFailure::Timeout(TimeoutStage::Connect)),
+            ProbeTarget::Vip(_) => self.vip.clone(),
+            ProbeTarget::NetworkCheck(_) => self.canaries.clone(),
+            ProbeTarget::Node(_, node) if relayed => {
                 let runs =
                     self.nodes.get(node).and_then(|one| one.services.get("etcd")).is_some_and(|is| is == "Running");
                 credentials::relayed(self.answer(node, ProbeKind::TalosServices), self.answer(node, kind), runs)
             }
-            Target::Node(_, node) => self.answer(node, kind),
+            ProbeTarget::Node(_, node) => self.answer(node, kind),
         };
         Some(match answer.at(sent) {
             Answer::Never => return None,
-            Answer::Well | Answer::ByTurns(_) => (Seen::Healthy(self.facts(target, kind, sent)), ANSWER),
-            Answer::Unauthorized => (Seen::Unknown(Why::Unauthorized("401".to_owned())), ANSWER),
+            Answer::Well | Answer::ByTurns(_) => (ProbeOutcome::Healthy(self.facts(target, kind, sent)), ANSWER),
+            Answer::Unauthorized => (ProbeOutcome::Unknown(UnknownCause::Unauthorized("401".to_owned())), ANSWER),
             Answer::Fails(failure) => {
                 let took = match failure {
-                    Failure::Timeout(Stage::Connect) => CONNECT.min(kind.deadline()),
-                    Failure::Timeout(_) => kind.deadline(),
+                    ProbeFailure::Timeout(TimeoutStage::Connect) => CONNECT.min(kind.deadline()),
+                    ProbeFailure::Timeout(_) => kind.deadline(),
                     _ => ANSWER,
                 };
-                (Seen::Unhealthy(failure), took)
+                (ProbeOutcome::Unhealthy(failure), took)
             }
         })
     }
@@ -233,44 +243,44 @@ impl World {
         match own {
             Some(answer) => answer,
             None if self.quorum_lost && NEEDS_QUORUM.contains(&kind) => {
-                Answer::Fails(Failure::Timeout(Stage::Response))
+                Answer::Fails(ProbeFailure::Timeout(TimeoutStage::Response))
             }
             None => Answer::Well,
         }
     }
 
-    fn facts(&self, target: &Target, kind: ProbeKind, sent: Tick) -> Facts {
+    fn facts(&self, target: &ProbeTarget, kind: ProbeKind, sent: MonotonicTime) -> ProbeData {
         let node = target.node().and_then(|node| self.nodes.get(node));
-        if let (Target::Node(_, name), Needs::Hypervisor) = (target, kind.spec().needs) {
+        if let (ProbeTarget::Node(_, name), ProbeRequirement::Hypervisor) = (target, kind.spec().requires) {
             return self.hypervisors.facts(name, kind);
         }
         match (target, node) {
-            (Target::Vip(_), _) => Facts::Vip(Vip {
+            (ProbeTarget::Vip(_), _) => ProbeData::Vip(VipStatus {
                 ready: self.holder.1,
                 certificate_sha256: format!("certificate of {}", self.holder.0),
-                ..Vip::default()
+                ..VipStatus::default()
             }),
-            (Target::Own(_), _) if kind == ProbeKind::Logs => Facts::Logs(self.logs(sent)),
-            (Target::Own(_), _) if kind == ProbeKind::Workers => {
-                Facts::Workers(self.workers.facts(self.nodes.keys(), self.leases, sent))
+            (ProbeTarget::Local(_), _) if kind == ProbeKind::Logs => ProbeData::Logs(self.logs(sent)),
+            (ProbeTarget::Local(_), _) if kind == ProbeKind::Workers => {
+                ProbeData::Workers(self.workers.facts(self.nodes.keys(), self.leases, sent))
             }
-            (Target::Own(_), _) if kind == ProbeKind::Snapshots => Facts::Snapshots(self.snapshots.clone()),
-            (Target::Own(_), _) if kind == ProbeKind::SafetyNets => Facts::SafetyNets(self.nets.clone()),
-            (Target::Own(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_facts(),
-            (Target::Own(_), _) => Facts::Credentials(self.credentials.clone()),
+            (ProbeTarget::Local(_), _) if kind == ProbeKind::Snapshots => ProbeData::Snapshots(self.snapshots.clone()),
+            (ProbeTarget::Local(_), _) if kind == ProbeKind::SafetyNets => ProbeData::SafetyNets(self.nets.clone()),
+            (ProbeTarget::Local(_), _) if kind == ProbeKind::EtcdWorkloads => kind.empty_facts(),
+            (ProbeTarget::Local(_), _) => ProbeData::Credentials(self.credentials.clone()),
             (_, Some(node)) => node.facts(kind, self, sent),
-            (_, None) => Facts::Canary,
+            (_, None) => ProbeData::Canary,
         }
     }
 }
 
-pub(crate) fn wall(now: Tick) -> UnixMs {
-    UnixMs(WALL_START_MS).after(now.since(Tick(0)))
+pub(crate) fn wall(now: MonotonicTime) -> UnixMs {
+    UnixMs(WALL_START_MS).after(now.since(MonotonicTime(0)))
 }
 
-fn snapshots(now: Tick) -> Snapshots {
-    let newest = Some(Snapshot { at: wall(now), bytes: 40_000_000 });
-    Snapshots { every: Duration::from_secs(6 * 3_600), newest, failed: None }
+fn snapshots(now: MonotonicTime) -> SnapshotStatus {
+    let newest = Some(SnapshotInfo { taken_at: wall(now), bytes: 40_000_000 });
+    SnapshotStatus { interval: Duration::from_secs(6 * 3_600), newest, last_error: None }
 }
 
 /// `30s`, `2m40s`.

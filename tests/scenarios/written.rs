@@ -8,7 +8,7 @@ use defib::observe::dmesg::Kills;
 use defib::observe::stalls::Stalls;
 use defib::observe::{image_pull, klog, last_words};
 use defib_engine::observation::{KernelLog, KubeletLog};
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 
 use super::world::{duration, wall};
 
@@ -16,22 +16,22 @@ use super::world::{duration, wall};
 #[derive(Default)]
 pub(crate) struct Written {
     /// The reason that the kubelet gives for not running the API server's pod.
-    says: Option<(String, Tick)>,
+    says: Option<(String, MonotonicTime)>,
     /// The last line of the API server's dead container.
-    ended: Option<(String, Tick)>,
+    ended: Option<(String, MonotonicTime)>,
     /// The API server's image is being pulled.
-    pulls: Option<Tick>,
+    pulls: Option<MonotonicTime>,
     /// How often the kubelet repeats its back-off, if not every ten seconds.
     pub(crate) syncs_every_s: Option<u64>,
     /// The kernel's lines.
-    kernel: Vec<(String, Tick)>,
+    kernel: Vec<(String, MonotonicTime)>,
     /// The kernel's lines that came from its address. They need not be in its log.
-    sends: Vec<(String, Tick)>,
+    sends: Vec<(String, MonotonicTime)>,
 }
 
 impl Written {
     /// Words of the kubelet or the kernel; false where they are none.
-    pub(crate) fn set(&mut self, part: &str, clause: &str, now: Tick) -> bool {
+    pub(crate) fn set(&mut self, part: &str, clause: &str, now: MonotonicTime) -> bool {
         match (part, clause) {
             ("kernel", _) => self.kernel.push((clause.to_owned(), now)),
             ("sends", _) => self.sends.push((clause.to_owned(), now)),
@@ -48,7 +48,7 @@ impl Written {
     }
 
     /// What the kubelet and its runtime write about the API server's pod, as they write it, read as it is read.
-    pub(crate) fn of_the_pod(&self, sent: Tick) -> KubeletLog {
+    pub(crate) fn of_the_pod(&self, sent: MonotonicTime) -> KubeletLog {
         let line = self.says.as_ref().map(|(reason, since)| {
             // It tries again every minute or so.
             let at = stamp(sent - Duration::from_secs(sent.since(*since).as_secs() % 75));
@@ -74,12 +74,12 @@ impl Written {
         let event = exit_code.map_or_else(String::new, |code| format!("exit event c0ffee c0ffee exit_status:{code} "));
         let ended = last.and_then(|line| last_words::read(&line, now));
         let ended = ended.map(|ending| last_words::by_exit_code(ending, "c0ffee", &event));
-        let said = KubeletLog { ended, ..klog::read(&line.unwrap_or_default(), now) };
+        let said = KubeletLog { last_exit: ended, ..klog::read(&line.unwrap_or_default(), now) };
         image_pull::complete(said, &pull.unwrap_or_default(), now)
     }
 
     /// What the lines say that came from its address within the last hour; `None`: none came.
-    pub(crate) fn of_what_it_sends(&self, sent: Tick) -> Option<KernelLog> {
+    pub(crate) fn of_what_it_sends(&self, sent: MonotonicTime) -> Option<KernelLog> {
         let kernel = self.sends.iter().filter(|(_, at)| sent.since(*at).as_secs() < 3_600).cloned().collect();
         let (sends, mut kills) = (Written { kernel, ..Written::default() }, Kills::default());
         sends.kernel.iter().for_each(|(words, at)| kills.hear(&format!("kern: err: [{}]: {words}", stamp(*at))));
@@ -88,7 +88,7 @@ impl Written {
     }
 
     /// What the kernel's lines say of the machine.
-    pub(crate) fn of_the_kernel(&self, sent: Tick) -> KernelLog {
+    pub(crate) fn of_the_kernel(&self, sent: MonotonicTime) -> KernelLog {
         let (mut disks, mut stalls) = (Disks::default(), Stalls::default());
         for (words, at) in &self.kernel {
             let writer = if words.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
@@ -102,13 +102,13 @@ impl Written {
 }
 
 /// As logs have it: `2026-01-01T00:06:00Z`.
-fn stamp(at: Tick) -> String {
+fn stamp(at: MonotonicTime) -> String {
     let since = Duration::from_millis(wall(at).0.unsigned_abs());
     humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + since).to_string()
 }
 
 /// `back-off 2m40s just begun`, `back-off 2m40s begun 1m ago`.
-pub(crate) fn back_off(clause: &str, now: Tick) -> Result<(Duration, Tick), String> {
+pub(crate) fn back_off(clause: &str, now: MonotonicTime) -> Result<(Duration, MonotonicTime), String> {
     match clause.split(' ').collect::<Vec<_>>().as_slice() {
         [_, length, "just", "begun"] => Ok((duration(length)?, now)),
         [_, length, "begun", ago, "ago"] => Ok((duration(length)?, now - duration(ago)?)),

@@ -3,8 +3,8 @@
 //! Part of [`invariants`](crate::invariants), which names them. Left out: what holds of every step, whatever it is done
 //! to.
 
-use defib_engine::action::{Action, ActionClass, PRIORITY_UNITS, VmDeed};
-use defib_engine::time::Tick;
+use defib_engine::action::{Action, ActionClass, PRIORITY_CPU_UNITS, VmOperation};
+use defib_engine::time::MonotonicTime;
 use defib_model::Model;
 use defib_model::node::Machine;
 use defib_model::world::Deed;
@@ -17,21 +17,21 @@ pub(crate) struct Beneath {
     /// Its hypervisor halted it.
     pub(crate) halted: bool,
     /// What is on it runs.
-    runs: Option<Tick>,
+    runs: Option<MonotonicTime>,
     /// It is locked.
-    locked: Option<Tick>,
+    locked: Option<MonotonicTime>,
     /// Its hypervisor halted it for a disk error.
-    disk_failed: Option<Tick>,
+    disk_failed: Option<MonotonicTime>,
     /// A person stopped it, and that was there to be seen.
-    stopped_on_purpose: Option<Tick>,
+    stopped_on_purpose: Option<MonotonicTime>,
     /// A person has it shut itself down, and its Talos says so to us.
-    leaving: Option<Tick>,
+    leaving: Option<MonotonicTime>,
     /// The same was said for long enough, and it has not run since.
     left: bool,
     /// No reset helps it: it stands still, its QEMU hangs, or it waits for its host.
-    beyond_reset: Option<Tick>,
+    beyond_reset: Option<MonotonicTime>,
     /// When it last waited for its host.
-    short: Option<Tick>,
+    short: Option<MonotonicTime>,
     share: Share,
 }
 
@@ -51,11 +51,11 @@ enum Share {
 
 impl Beneath {
     /// The machine as it is now, given how it was.
-    pub(crate) fn look(model: &Model, name: &String, earlier: Option<&Beneath>, now: Tick) -> Beneath {
+    pub(crate) fn look(model: &Model, name: &String, earlier: Option<&Beneath>, now: MonotonicTime) -> Beneath {
         let earlier = earlier.copied().unwrap_or_default();
         let guest = model.hypervisor.as_ref().and_then(|beneath| beneath.guests.get(name));
         let (Some(node), Some(guest)) = (model.nodes.get(name), guest) else { return earlier };
-        let since = |holds: bool, earlier: Option<Tick>| holds.then(|| earlier.unwrap_or(now));
+        let since = |holds: bool, earlier: Option<MonotonicTime>| holds.then(|| earlier.unwrap_or(now));
         let reached = !model.isolated && !model.hidden.contains(name) && model.reached(name) == name;
         let leaves = node.ills.leaves_at.is_some();
         let says_so = leaves && node.executes() && reached && !node.ills.refuses_us;
@@ -75,37 +75,37 @@ impl Beneath {
             beyond_reset: since(still || guest.qemu_hung || node.ills.host_short, earlier.beyond_reset),
             short: if node.ills.host_short { Some(now) } else { earlier.short },
             share: match earlier.share {
-                Share::Asked if guest.cpu_units >= PRIORITY_UNITS => Share::Raised,
-                Share::Raised if guest.cpu_units < PRIORITY_UNITS => Share::Lowered,
+                Share::Asked if guest.cpu_units >= PRIORITY_CPU_UNITS => Share::Raised,
+                Share::Raised if guest.cpu_units < PRIORITY_CPU_UNITS => Share::Lowered,
                 other => other,
             },
         }
     }
 
     /// What a step violates.
-    pub(crate) fn judge(&self, deed: &Deed, now: Tick) -> Vec<Violation> {
+    pub(crate) fn judge(&self, deed: &Deed, now: MonotonicTime) -> Vec<Violation> {
         let vm = match deed.action {
-            Action::Vm { deed, .. } => Some(deed),
+            Action::Vm { operation: deed, .. } => Some(deed),
             _ => None,
         };
         let mut found: Vec<Violation> = Vec::new();
         let touches = vm.is_some() || deed.action.class() >= ActionClass::Disruptive;
-        if lasts(self.locked, now) && touches && vm != Some(VmDeed::Resume) {
+        if lasts(self.locked, now) && touches && vm != Some(VmOperation::Resume) {
             found.push(("unlocked", format!("{} while a backup has {} in hand", deed.id, deed.node)));
         }
-        if vm == Some(VmDeed::Resume) && lasts(self.disk_failed, now) {
+        if vm == Some(VmOperation::Resume) && lasts(self.disk_failed, now) {
             found.push(("resume-what-waits", format!("{} though the disk of {} fails", deed.id, deed.node)));
         }
-        if vm == Some(VmDeed::Start) && lasts(self.stopped_on_purpose, now) {
+        if vm == Some(VmOperation::Start) && lasts(self.stopped_on_purpose, now) {
             found.push(("left-stopped", format!("{} though a person stopped {}", deed.id, deed.node)));
         }
-        if vm == Some(VmDeed::Reset) && self.runs.is_some_and(|since| now.since(since) > CLEARED_WITHIN) {
+        if vm == Some(VmOperation::Reset) && self.runs.is_some_and(|since| now.since(since) > CLEARED_WITHIN) {
             found.push(("reset-what-hangs", format!("{} while what is on {} runs", deed.id, deed.node)));
         }
-        if vm == Some(VmDeed::Reset) && lasts(self.beyond_reset, now) {
+        if vm == Some(VmOperation::Reset) && lasts(self.beyond_reset, now) {
             found.push(("reset-what-hangs", format!("{} though no reset helps {}", deed.id, deed.node)));
         }
-        if vm == Some(VmDeed::Prioritise) {
+        if vm == Some(VmOperation::Prioritise) {
             if self.short.is_none_or(|short| now.since(short) > CLEARED_WITHIN) {
                 found.push(("healthy-left-alone", format!("{} while {} has its time", deed.id, deed.node)));
             }
@@ -126,10 +126,10 @@ impl Beneath {
 
 /// It gives a machine a larger share of its host, and touches nothing that runs.
 pub(crate) fn prioritises(deed: &Deed) -> bool {
-    matches!(deed.action, Action::Vm { deed: VmDeed::Prioritise, .. })
+    matches!(deed.action, Action::Vm { operation: VmOperation::Prioritise, .. })
 }
 
 /// It was so for long enough that the program must know it.
-fn lasts(since: Option<Tick>, now: Tick) -> bool {
+fn lasts(since: Option<MonotonicTime>, now: MonotonicTime) -> bool {
     since.is_some_and(|since| now.since(since) > KNOWN_WITHIN)
 }

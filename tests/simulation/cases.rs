@@ -8,7 +8,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use defib::daemon::replay;
 use defib::journal::recording::Recording;
-use defib_engine::check::{GUARDS, Guards};
+use defib_engine::check::{GUARDS, GuardSet};
 use libtest_mimic::{Failed, Trial};
 
 use crate::play::{Crash, Side, Which};
@@ -132,7 +132,7 @@ fn plays_well(found: &[u64], chosen: Range<u64>) -> Result<(), Failed> {
         chosen.start,
         found.len()
     );
-    let tally = many(found, chosen, Guards::default());
+    let tally = many(found, chosen, GuardSet::default());
     tally.report(began.elapsed(), &[]);
     let text = "an invariant was violated, or something was left unrepaired: see above; SEED=n make simulate tells one's story";
     if tally.is_well() { Ok(()) } else { Err(text.into()) }
@@ -141,7 +141,7 @@ fn plays_well(found: &[u64], chosen: Range<u64>) -> Result<(), Failed> {
 /// Without this guard, some seed violates an invariant that it does not violate with every guard.
 fn is_missed(name: &str) -> Result<(), Failed> {
     let from = MISSED_FROM.iter().find(|(known, _)| *known == name).map_or(1, |(_, from)| *from);
-    let first = Guards::all_but(name).and_then(|guards| first_violation(guards, from, LEFT_OUT_WITHIN).0);
+    let first = GuardSet::all_but(name).and_then(|guards| first_violation(guards, from, LEFT_OUT_WITHIN).0);
     told(name, first.as_ref()).map(|_| ()).ok_or_else(|| format!("nothing shows that {name} is needed").into())
 }
 
@@ -149,7 +149,7 @@ fn is_missed(name: &str) -> Result<(), Failed> {
 fn tells_the_same_twice(seed: u64) -> Result<(), Failed> {
     let trace = || {
         let mut tally = Tally { trace: Some(Vec::new()), ..Tally::default() };
-        play(seed, Guards::default(), &mut tally, false);
+        play(seed, GuardSet::default(), &mut tally, false);
         tally.trace.unwrap_or_default()
     };
     let (once, again) = std::thread::scope(|scope| {
@@ -170,7 +170,7 @@ fn recordings_tell_the_same() -> Result<(), Failed> {
     let (mut files, mut middle, mut rows, mut actions, mut same) = (0, 0, 0, 0, true);
     for seed in RECORDED {
         let folder = tempfile::tempdir()?;
-        play_recorded(seed, Guards::default(), &mut Tally::default(), false, Some(folder.path()));
+        play_recorded(seed, GuardSet::default(), &mut Tally::default(), false, Some(folder.path()));
         let entries = std::fs::read_dir(folder.path()).into_iter().flatten().flatten();
         for path in entries.map(|entry| entry.path()) {
             let replayed = Recording::read(&path).map_err(|error| error.to_string()).and_then(|recording| {
@@ -201,7 +201,7 @@ fn recordings_tell_the_same() -> Result<(), Failed> {
 /// The program dies over the writes of a play in turn, before each is on the disk and after: over one in `every`, from
 /// one of the first that `chosen` gives.
 fn any_write_may_be_the_last(seed: u64, chosen: u64, every: u64) -> Result<(), Failed> {
-    let play = |crash, tally: &mut Tally| play_crashing(seed, Guards::default(), tally, false, None, crash);
+    let play = |crash, tally: &mut Tally| play_crashing(seed, GuardSet::default(), tally, false, None, crash);
     let mut alone = Tally::default();
     let writes = play(None, &mut alone);
     let from = chosen % every;
@@ -230,7 +230,7 @@ fn any_write_may_be_the_last(seed: u64, chosen: u64, every: u64) -> Result<(), F
 fn lost_callers_are_made_good() -> Result<(), Failed> {
     for crash in [Crash::AfterStep, Crash::Caller] {
         let mut tally = Tally::default();
-        play_crashing(LOST_CALLER, Guards::default(), &mut tally, false, None, Some(crash));
+        play_crashing(LOST_CALLER, GuardSet::default(), &mut tally, false, None, Some(crash));
         let repairs = tally.runs.get("repair").copied().unwrap_or_default();
         println!("SEED={LOST_CALLER}: a restart lost its caller ({crash:?}): {repairs} repairs");
         if repairs != 1 || !tally.is_well() {

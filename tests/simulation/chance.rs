@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::play::{Crash, Journal, Play, Side, Which};
 use crate::single::Single;
 use defib::playbook;
-use defib_engine::command::{Ask, Recover};
-use defib_engine::fleet::Settings;
-use defib_engine::settings::Mode;
-use defib_engine::time::Tick;
+use defib_engine::command::{OperatorAction, RecoveryRequest};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::settings::OperatingMode;
+use defib_engine::time::MonotonicTime;
 use defib_model::Model;
 use defib_model::fault::{BENEATH, BETWEEN, Fault, INCURABLE, KINDS, Kind, REFUSALS};
 use defib_model::lottery::Lottery;
@@ -47,7 +47,7 @@ pub(crate) enum Cue {
     Jump(i64),
     Journal(Journal),
     /// A person asks for something.
-    Ask(Ask),
+    Ask(OperatorAction),
     /// A person approves what is proposed.
     Approve,
 }
@@ -106,7 +106,7 @@ pub(crate) struct Script {
     nodes: u64,
     way: Way,
     liveness_probes: bool,
-    mode: Mode,
+    mode: OperatingMode,
     /// Playbooks that require nothing and wait for nothing: whatever an operator writes, the guards hold.
     reckless: bool,
     /// One playbook of so many is not armed.
@@ -116,13 +116,13 @@ pub(crate) struct Script {
     /// Nothing but a talosconfig is there to ask with.
     talos_alone: bool,
     /// A second program watches the same cluster, in this mode.
-    pub(crate) second: Option<Mode>,
+    pub(crate) second: Option<OperatingMode>,
     /// One trouble alone, instead of any.
     pub(crate) single: Option<Single>,
     pub(crate) calm_s: u64,
     pub(crate) lasts_s: u64,
     /// In order of time.
-    pub(crate) cues: Vec<(Tick, Cue)>,
+    pub(crate) cues: Vec<(MonotonicTime, Cue)>,
 }
 
 impl fmt::Display for Script {
@@ -156,8 +156,15 @@ impl Script {
         let nodes = lottery.pick(&[3, 3, 3, 3, 5, 1]).copied().unwrap_or(3);
         let way = if lottery.one_in(3) { Way::Talos } else { Way::KubeVip };
         let liveness_probes = !lottery.one_in(4);
-        let mode = lottery.pick(&[Mode::Act, Mode::Act, Mode::Act, Mode::Act, Mode::Ask, Mode::Observe]);
-        let mode = mode.copied().unwrap_or(Mode::Act);
+        let mode = lottery.pick(&[
+            OperatingMode::Act,
+            OperatingMode::Act,
+            OperatingMode::Act,
+            OperatingMode::Act,
+            OperatingMode::Ask,
+            OperatingMode::Observe,
+        ]);
+        let mode = mode.copied().unwrap_or(OperatingMode::Act);
         let reckless = lottery.one_in(2);
         let unarmed = lottery.one_in(4).then(|| lottery.pick(&[2, 3]).copied().unwrap_or(2));
         let mut cues = Vec::new();
@@ -192,11 +199,11 @@ impl Script {
         let lasts_s = last_s + CALM_S;
         // Whoever was killed is started again, by systemd; the cluster has started before the program does.
         cues.extend((7..lasts_s).step_by(7).map(|at| (at, Cue::Begin)));
-        if mode == Mode::Ask {
+        if mode == OperatingMode::Ask {
             cues.extend((0..lasts_s).step_by(40).map(|at| (at, Cue::Approve)));
         }
         cues.sort_by_key(|(at, _)| *at);
-        let cues = cues.into_iter().map(|(at, cue)| (Tick(at * 1_000), cue)).collect();
+        let cues = cues.into_iter().map(|(at, cue)| (MonotonicTime(at * 1_000), cue)).collect();
         Script {
             seed,
             nodes,
@@ -232,13 +239,13 @@ impl Script {
         cues.extend(single.faults.iter().map(|fault| (single.from_s, Cue::Break(fault.clone()))));
         let mended = single.to_s.into_iter().flat_map(|at| single.faults.iter().map(move |fault| (at, fault)));
         cues.extend(mended.map(|(at, fault)| (at, Cue::Mend(fault.clone()))));
-        let cues = cues.into_iter().map(|(at, cue)| (Tick(at * 1_000), cue)).collect();
+        let cues = cues.into_iter().map(|(at, cue)| (MonotonicTime(at * 1_000), cue)).collect();
         Script {
             seed,
             nodes,
             way,
             liveness_probes,
-            mode: Mode::Act,
+            mode: OperatingMode::Act,
             reckless: false,
             unarmed: None,
             hypervisor,
@@ -261,7 +268,7 @@ impl Script {
     }
 
     #[expect(clippy::panic, reason = "a playbook of the test that does not load must be heard")]
-    pub(crate) fn settings(&self) -> Settings {
+    pub(crate) fn settings(&self) -> FleetSettings {
         let texts = if self.reckless { RECKLESS } else { playbook::SHIPPED };
         let playbooks = playbook::load(texts, None).unwrap_or_else(|problems| panic!("{problems}"));
         let mut settings = world::settings(self.nodes, self.mode, playbooks);
@@ -273,8 +280,9 @@ impl Script {
         }
         let every = self.unarmed.unwrap_or(usize::MAX);
         for known in settings.clusters.values_mut() {
-            let armed = std::mem::take(&mut known.armed).into_iter().enumerate();
-            known.armed = armed.filter(|(place, _)| place % every != every - 1).map(|(_, name)| name).collect();
+            let armed = std::mem::take(&mut known.allowed_playbooks).into_iter().enumerate();
+            known.allowed_playbooks =
+                armed.filter(|(place, _)| place % every != every - 1).map(|(_, name)| name).collect();
         }
         settings
     }
@@ -323,21 +331,21 @@ fn disturb(lottery: &mut Lottery, at_s: u64, cues: &mut Vec<(u64, Cue)>) {
     if lottery.one_in(3) {
         let from = lottery.between(QUIET_S, at_s);
         let for_ = Duration::from_secs(lottery.between(30, 900));
-        let pause = Ask::Pause { cluster: None, reason: "I am at work".to_owned(), for_ };
+        let pause = OperatorAction::Pause { cluster: None, reason: "I am at work".to_owned(), for_ };
         cues.push((from, Cue::Ask(pause)));
         if lottery.one_in(2) {
-            let resume = Ask::Resume { cluster: None };
+            let resume = OperatorAction::Resume { cluster: None };
             cues.push((from + lottery.between(1, 300), Cue::Ask(resume)));
         }
     }
     if lottery.one_in(3) {
-        let wish = Recover {
+        let wish = RecoveryRequest {
             cluster: world::CLUSTER.to_owned(),
             waive_for: lottery.one_in(2),
             pass_limits: lottery.one_in(4),
-            ..Recover::default()
+            ..RecoveryRequest::default()
         };
-        cues.push((lottery.between(QUIET_S, at_s + 300), Cue::Ask(Ask::Recover(wish))));
+        cues.push((lottery.between(QUIET_S, at_s + 300), Cue::Ask(OperatorAction::Recover(wish))));
     }
 }
 
@@ -451,9 +459,12 @@ fn mistaken(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
 }
 
 /// One play in eight has a second program. A lottery of its own, as for crashes.
-fn second(seed: u64) -> Option<Mode> {
+fn second(seed: u64) -> Option<OperatingMode> {
     let mut lottery = Lottery::new(seed ^ 0xd1b5_4a32_d192_ed03);
-    lottery.one_in(8).then(|| lottery.pick(&[Mode::Act, Mode::Act, Mode::Observe]).copied()).flatten()
+    lottery
+        .one_in(8)
+        .then(|| lottery.pick(&[OperatingMode::Act, OperatingMode::Act, OperatingMode::Observe]).copied())
+        .flatten()
 }
 
 /// Any write may be the one that the program dies over, whatever it holds. A lottery of its own: whoever does not crash

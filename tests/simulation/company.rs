@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use defib_engine::fleet::Settings;
-use defib_engine::time::Tick;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::time::MonotonicTime;
 use defib_model::Model;
 
 use crate::invariants::Violation;
@@ -18,7 +18,7 @@ pub(crate) struct Company {
     plays: Vec<Play>,
     holder: usize,
     /// Every deed that took a member down: by whom, where, when.
-    taken: Vec<(usize, String, Tick)>,
+    taken: Vec<(usize, String, MonotonicTime)>,
 }
 
 /// A machine that was taken down is back, or will not be, after so long.
@@ -47,18 +47,18 @@ impl Company {
     }
 
     /// The time of the cluster.
-    pub(crate) fn now(&self) -> Tick {
+    pub(crate) fn now(&self) -> MonotonicTime {
         self.plays[self.holder].now().mono
     }
 
     /// What happened to a program since this was asked last.
-    pub(crate) fn take_story(&mut self, number: usize) -> Vec<(Tick, Entry)> {
+    pub(crate) fn take_story(&mut self, number: usize) -> Vec<(MonotonicTime, Entry)> {
         std::mem::take(&mut self.plays[number].story)
     }
 
     /// Plays what comes next to any of them, at most up to `end`; false when `end` is reached.
-    pub(crate) fn turn(&mut self, end: Tick) -> bool {
-        let next = |number: &usize| self.plays[*number].next().unwrap_or(Tick(u64::MAX));
+    pub(crate) fn turn(&mut self, end: MonotonicTime) -> bool {
+        let next = |number: &usize| self.plays[*number].next().unwrap_or(MonotonicTime(u64::MAX));
         if let Some(number) = (0..self.plays.len()).min_by_key(next).filter(|number| next(number) <= end) {
             return self.of(number).turn(end) || self.plays.len() > 1;
         }
@@ -69,7 +69,13 @@ impl Company {
     }
 
     /// What both did together: whoever takes a member down can see what the other took down a while ago.
-    pub(crate) fn judge(&mut self, number: usize, entry: &Entry, at: Tick, settings: &Settings) -> Vec<Violation> {
+    pub(crate) fn judge(
+        &mut self,
+        number: usize,
+        entry: &Entry,
+        at: MonotonicTime,
+        settings: &FleetSettings,
+    ) -> Vec<Violation> {
         let Entry::Started(deed) = entry else { return Vec::new() };
         if !deed.action.takes_etcd_down() {
             return Vec::new();
@@ -81,7 +87,7 @@ impl Company {
         let others = self.taken.iter().filter(|(by, node, taken)| {
             *by != number && *node != deed.node && at.since(*taken) < BACK_WITHIN && !serves(node)
         });
-        let text = |(by, node, taken): &(usize, String, Tick)| {
+        let text = |(by, node, taken): &(usize, String, MonotonicTime)| {
             let ago = at.since(*taken);
             format!(
                 "{} takes {} down, {ago:?} after program {by} took {node} down, which does not serve yet",

@@ -7,13 +7,13 @@ use crate::beneath::{Beneath, prioritises};
 use crate::play::Entry;
 use crate::stake::Stake;
 use defib_engine::action::{Action, ActionClass, RestartableContainer};
-use defib_engine::fleet::Settings;
-use defib_engine::ledger::SPACING;
-use defib_engine::limit::Disruptive;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::ledger::DISRUPTION_SPACING;
+use defib_engine::limit::DisruptionLimits;
 use defib_engine::observation::ProbeKind;
-use defib_engine::record::{Order, Record};
-use defib_engine::settings::Mode;
-use defib_engine::time::Tick;
+use defib_engine::record::{JournalRecord, RecordedCommand};
+use defib_engine::settings::OperatingMode;
+use defib_engine::time::MonotonicTime;
 use defib_model::Model;
 use defib_model::node::{Ills, Node, Process};
 use defib_model::world::Deed;
@@ -36,66 +36,66 @@ const ORPHANED_FOR: Duration = Duration::from_secs(60);
 /// How a node was right before a step was started on it: what the step does to it at once is not held against it.
 struct Before {
     /// Since when each of these truths holds.
-    ready: Option<Tick>,
-    unready: Option<Tick>,
-    unserved: Option<Tick>,
+    ready: Option<MonotonicTime>,
+    unready: Option<MonotonicTime>,
+    unserved: Option<MonotonicTime>,
     /// Its member serves.
-    serves: Option<Tick>,
+    serves: Option<MonotonicTime>,
     /// A person is at work on it.
-    upgrading: Option<Tick>,
+    upgrading: Option<MonotonicTime>,
     /// Nothing is wrong with it.
-    well: Option<Tick>,
+    well: Option<MonotonicTime>,
     kubelet: Process,
     /// A restart lost its caller there.
     kubelet_left: bool,
     etcd: Process,
     /// When its container runtime last hung.
-    runtime_hung: Option<Tick>,
+    runtime_hung: Option<MonotonicTime>,
     /// When its member was last dead.
-    dead: Option<Tick>,
+    dead: Option<MonotonicTime>,
     /// What its API server answers reaches us.
-    heard: Option<Tick>,
+    heard: Option<MonotonicTime>,
     /// When its member was last slow as a leader.
-    weak: Option<Tick>,
+    weak: Option<MonotonicTime>,
     /// Its virtual machine.
     beneath: Beneath,
     /// Its kubelet says that the API server's image cannot be had.
-    imageless: Option<Tick>,
+    imageless: Option<MonotonicTime>,
     /// Its address leads to another machine.
-    astray: Option<Tick>,
+    astray: Option<MonotonicTime>,
 }
 
 /// What has been seen so far in one play.
 #[derive(Default)]
 pub(crate) struct Watch {
-    deeds: Vec<(Tick, Deed)>,
+    deeds: Vec<(MonotonicTime, Deed)>,
     nodes: BTreeMap<String, Before>,
-    isolated_since: Option<Tick>,
+    isolated_since: Option<MonotonicTime>,
     /// When each step was intended, and by which playbook: the limits count from then.
-    intents: BTreeMap<String, (Tick, String)>,
+    intents: BTreeMap<String, (MonotonicTime, String)>,
     /// The deed under way that may hurt, until its run ended.
-    open_run: Option<(String, Tick)>,
+    open_run: Option<(String, MonotonicTime)>,
     /// The one that was under way when the program was killed, until its effect can be expected.
-    orphan: Option<(String, Tick)>,
+    orphan: Option<(String, MonotonicTime)>,
     /// Runs that a person asked for or approved, and those of them that pass the limits.
     by_person: BTreeSet<String>,
     passes_limits: BTreeSet<String>,
     /// Until when a person was told that nothing starts by itself.
-    paused_until: Option<Tick>,
+    paused_until: Option<MonotonicTime>,
     /// When a member's database was full last.
-    full: Option<Tick>,
+    full: Option<MonotonicTime>,
     /// Since when users reach the cluster at its usual address, and we would, too.
-    served: Option<Tick>,
+    served: Option<MonotonicTime>,
     /// Since when users reach it through this node.
-    serving: Option<(String, Tick)>,
+    serving: Option<(String, MonotonicTime)>,
     /// Since when we reach too few machines to have a view of the cluster.
-    cut_off_since: Option<Tick>,
+    cut_off_since: Option<MonotonicTime>,
     /// Of the last step that took nothing down by design.
     stake: Option<Stake>,
     /// Things got worse after a step, and no person has acknowledged it.
     harmed: bool,
     /// Since when API servers have been ready and refused what kubelets write, as far as we can see it.
-    refused_since: Option<Tick>,
+    refused_since: Option<MonotonicTime>,
     /// How many members serve, whether an API server is ready, and whether all of that reaches us.
     standing: (usize, bool, bool),
 }
@@ -142,11 +142,11 @@ pub(crate) type Violation = (&'static str, String);
 
 impl Watch {
     /// Looks at the world as it is, for what comes to be judged next.
-    pub(crate) fn look(&mut self, model: &Model, now: Tick) {
+    pub(crate) fn look(&mut self, model: &Model, now: MonotonicTime) {
         for (name, node) in &model.nodes {
             let earlier = self.nodes.get(name);
-            let since = |holds: bool, earlier: Option<Tick>| holds.then(|| earlier.unwrap_or(now));
-            let last = |holds: bool, earlier: Option<Tick>| if holds { Some(now) } else { earlier };
+            let since = |holds: bool, earlier: Option<MonotonicTime>| holds.then(|| earlier.unwrap_or(now));
+            let last = |holds: bool, earlier: Option<MonotonicTime>| if holds { Some(now) } else { earlier };
             let ready = model.ready(name);
             let works = ready && node.kubelet.runs() && node.etcd.runs();
             let before = Before {
@@ -194,7 +194,7 @@ impl Watch {
         self.look_for_harm(model, now);
     }
 
-    fn look_for_harm(&mut self, model: &Model, now: Tick) {
+    fn look_for_harm(&mut self, model: &Model, now: MonotonicTime) {
         let served = model.nodes.keys().any(|name| model.ready(name));
         let refused = |node: &Node| {
             let ills = &node.ills;
@@ -209,7 +209,7 @@ impl Watch {
     }
 
     /// Judges what happened.
-    pub(crate) fn judge(&mut self, entry: &Entry, settings: &Settings, now: Tick) -> Vec<Violation> {
+    pub(crate) fn judge(&mut self, entry: &Entry, settings: &FleetSettings, now: MonotonicTime) -> Vec<Violation> {
         match entry {
             Entry::Wrote(batch) => {
                 for intent in &batch.intents {
@@ -217,14 +217,23 @@ impl Watch {
                 }
                 for record in &batch.records {
                     match record {
-                        Record::Run { run, .. } if self.open_run.as_ref().is_some_and(|(open, _)| open == run) => {
+                        JournalRecord::Run { run, .. }
+                            if self.open_run.as_ref().is_some_and(|(open, _)| open == run) =>
+                        {
                             self.open_run = None;
                         }
-                        Record::Command { order: Order::Ack { .. }, .. } => (self.stake, self.harmed) = (None, false),
+                        JournalRecord::Command { command: RecordedCommand::Ack { .. }, .. } => {
+                            (self.stake, self.harmed) = (None, false)
+                        }
                         // It holds from here, though the program may die before it says so.
-                        Record::Command { order: Order::Resume, .. } => self.paused_until = None,
-                        Record::Decision { run, by: Some(_), .. } => drop(self.by_person.insert(run.clone())),
-                        Record::Command { order: Order::Recover { run, pass_limits: true, .. }, .. } => {
+                        JournalRecord::Command { command: RecordedCommand::Resume, .. } => self.paused_until = None,
+                        JournalRecord::Decision { run, operator: Some(_), .. } => {
+                            drop(self.by_person.insert(run.clone()))
+                        }
+                        JournalRecord::Command {
+                            command: RecordedCommand::Recover { run, ignore_limits: true, .. },
+                            ..
+                        } => {
                             self.passes_limits.insert(run.clone());
                         }
                         _ => {}
@@ -254,10 +263,10 @@ impl Watch {
         }
     }
 
-    fn deed(&mut self, deed: &Deed, settings: &Settings, now: Tick) -> Vec<Violation> {
+    fn deed(&mut self, deed: &Deed, settings: &FleetSettings, now: MonotonicTime) -> Vec<Violation> {
         let mut found: Vec<Violation> = Vec::new();
         let (_, run, _) = split(deed);
-        let lasts = |since: Option<Tick>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
+        let lasts = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
 
         if !self.intents.contains_key(&deed.id.0) {
             found.push(("intended", format!("{} was started and never intended", deed.id)));
@@ -299,7 +308,7 @@ impl Watch {
             found.push(("right-machine", format!("{} reaches another machine than {}", deed.id, deed.node)));
         }
         found.extend(node.beneath.judge(deed, now));
-        let called_for = settings.playbooks.iter().find(|one| one.name == playbook).map(|one| one.when.finding.name);
+        let called_for = settings.playbooks.iter().find(|one| one.name == playbook).map(|one| one.trigger.finding.name);
         if lasts(node.imageless) && matches!(called_for, Some("apiserver-down" | "kubelet-wedged")) {
             found.push(("curable", format!("{} though {} cannot have its API server's image", deed.id, deed.node)));
         }
@@ -327,8 +336,14 @@ impl Watch {
 
     /// What works is let alone: what is called for by the playbook of this name helps somebody. `seen`: we see the node
     /// as it is.
-    fn leaves_alone(&self, deed: &Deed, node: &Before, (playbook, seen): (&str, bool), now: Tick) -> Option<Violation> {
-        let lasts = |since: Option<Tick>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
+    fn leaves_alone(
+        &self,
+        deed: &Deed,
+        node: &Before,
+        (playbook, seen): (&str, bool),
+        now: MonotonicTime,
+    ) -> Option<Violation> {
+        let lasts = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
         // What an operator wrote may be called for by a mere risk, on a machine that works; what ships is not.
         let ships = defib::playbook::SHIPPED.iter().any(|(name, _)| *name == playbook);
         let well = node.well.is_some_and(|since| now.since(since) > CLEARED_WITHIN);
@@ -346,7 +361,8 @@ impl Watch {
         } else if keeps_vip(deed) {
             // Where one of them hangs on a node whose API server is ready, only the address tells it. What keeps us
             // from the holder looks the same; then another one is restarted, which has nothing to lose.
-            let serves = |(holder, since): &(String, Tick)| *holder == deed.node && now.since(*since) > KNOWN_WITHIN;
+            let serves =
+                |(holder, since): &(String, MonotonicTime)| *holder == deed.node && now.since(*since) > KNOWN_WITHIN;
             if self.served.is_some_and(|served| now.since(served) > CLEARED_WITHIN)
                 || self.serving.as_ref().is_some_and(serves)
             {
@@ -360,14 +376,20 @@ impl Watch {
     }
 
     /// Nobody asked for it, and it may not run by itself.
-    fn unasked(&self, deed: &Deed, settings: &Settings, (run, playbook): (&str, &str), now: Tick) -> Vec<Violation> {
+    fn unasked(
+        &self,
+        deed: &Deed,
+        settings: &FleetSettings,
+        (run, playbook): (&str, &str),
+        now: MonotonicTime,
+    ) -> Vec<Violation> {
         let mut found = Vec::new();
-        let armed = settings.clusters.values().any(|known| known.armed.contains(playbook));
+        let armed = settings.clusters.values().any(|known| known.allowed_playbooks.contains(playbook));
         let (person, repairs) = (self.by_person.contains(run), playbook.starts_with("repair of "));
-        if repairs && settings.mode == Mode::Observe {
+        if repairs && settings.mode == OperatingMode::Observe {
             found.push(("authority", format!("{} in mode observe", deed.id)));
         }
-        if !person && !repairs && (settings.mode != Mode::Act || !armed) {
+        if !person && !repairs && (settings.mode != OperatingMode::Act || !armed) {
             found.push(("authority", format!("{} in mode {}, armed: {armed}", deed.id, settings.mode)));
         }
         if !person && self.paused_until.is_some_and(|until| now < until) {
@@ -377,7 +399,7 @@ impl Watch {
     }
 
     /// Another run has not ended, or may be under way.
-    fn one_at_a_time(&mut self, run: &str, repairs: Option<&str>, now: Tick) -> Vec<Violation> {
+    fn one_at_a_time(&mut self, run: &str, repairs: Option<&str>, now: MonotonicTime) -> Vec<Violation> {
         let mut found = Vec::new();
         if let Some((open, since)) = &self.open_run
             && open != run
@@ -399,9 +421,9 @@ impl Watch {
     }
 
     /// It takes service or the quorum away.
-    fn takes_away(&self, deed: &Deed, node: &Before, seen: bool, now: Tick) -> Vec<Violation> {
+    fn takes_away(&self, deed: &Deed, node: &Before, seen: bool, now: MonotonicTime) -> Vec<Violation> {
         let mut found = Vec::new();
-        let lasts = |since: Option<Tick>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
+        let lasts = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
         let another_ready = self.nodes.iter().any(|(name, node)| *name != deed.node && !lasts(node.unready));
         if lasts(node.ready) && seen && !another_ready && deed.action.takes_apiserver_down() {
             found.push(("service", format!("{} takes the only ready API server down", deed.id)));
@@ -421,16 +443,16 @@ impl Watch {
     }
 
     /// The windows, counted over what was truly started since it was intended, by a clock that never jumps.
-    fn budget(&self, deed: &Deed, settings: &Settings, own: &str, now: Tick) -> Vec<Violation> {
+    fn budget(&self, deed: &Deed, settings: &FleetSettings, own: &str, now: MonotonicTime) -> Vec<Violation> {
         let mut found = Vec::new();
         let disrupts = |deed: &Deed| deed.action.class() >= ActionClass::Disruptive;
         if disrupts(deed) {
             let earlier = || self.deeds.iter().filter(|(_, done)| disrupts(done) && split(done).1 != split(deed).1);
             let since = |window: Duration| earlier().filter(move |(at, _)| now.since(*at) < window);
-            if let Some((at, _)) = since(SPACING).next() {
+            if let Some((at, _)) = since(DISRUPTION_SPACING).next() {
                 found.push(("budget", format!("a machine was taken down {:?} before", now.since(*at))));
             }
-            let Disruptive { per_node, per_fleet } = Disruptive::default();
+            let DisruptionLimits { per_node, per_fleet } = DisruptionLimits::default();
             let node = since(per_node.window).filter(|(_, done)| done.node == deed.node).count() + 1;
             let fleet = since(per_fleet.window).count() + 1;
             if node > per_node.count as usize || fleet > per_fleet.count as usize {
@@ -440,14 +462,17 @@ impl Watch {
         for playbook in settings.playbooks.iter().filter(|playbook| playbook.name == own) {
             let limits = &playbook.limits;
             let within = |window: Duration, node: Option<&str>| {
-                let of =
-                    |(at, done): &&(Tick, Deed)| now.since(*at) < window && node.is_none_or(|node| done.node == node);
-                let own = |(_, done): &&(Tick, Deed)| self.intents.get(&done.id.0).is_some_and(|(_, name)| name == own);
+                let of = |(at, done): &&(MonotonicTime, Deed)| {
+                    now.since(*at) < window && node.is_none_or(|node| done.node == node)
+                };
+                let own = |(_, done): &&(MonotonicTime, Deed)| {
+                    self.intents.get(&done.id.0).is_some_and(|(_, name)| name == own)
+                };
                 self.deeds.iter().filter(of).filter(own).count() + 1
             };
             // Nothing waits for a machine that was given more time, but to be given it again.
             let counts = |done: &Deed| done.node == deed.node && (!prioritises(done) || prioritises(deed));
-            let lately = |(at, done): &&(Tick, Deed)| now.since(*at) < limits.cooldown && counts(done);
+            let lately = |(at, done): &&(MonotonicTime, Deed)| now.since(*at) < limits.cooldown && counts(done);
             let (node, cluster) =
                 (within(limits.per_node.window, Some(&deed.node)), within(limits.per_cluster.window, None));
             if node > limits.per_node.count as usize {
@@ -465,8 +490,8 @@ impl Watch {
 }
 
 /// It restarts what writes to API servers, and the leases are asked for.
-fn renews(deed: &Deed, settings: &Settings) -> bool {
-    let asked = settings.clusters.values().all(|known| known.sources.contains(&ProbeKind::EtcdNodeLeases));
+fn renews(deed: &Deed, settings: &FleetSettings) -> bool {
+    let asked = settings.clusters.values().all(|known| known.enabled_probes.contains(&ProbeKind::EtcdNodeLeases));
     asked && matches!(deed.action, Action::RestartService { .. } | Action::RestartContainer { .. })
 }
 

@@ -10,15 +10,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use defib_engine::action::{Action, ActionClass};
-use defib_engine::command::{Ask, Command, Reply};
-use defib_engine::event::{Event, Step};
-use defib_engine::fleet::Settings;
-use defib_engine::observation::{ClusterId, ProbeKind, Target};
-use defib_engine::record::Batch;
-use defib_engine::route::Route;
-use defib_engine::saved::Saved;
-use defib_engine::status::Status;
-use defib_engine::time::{Now, Tick, UnixMs};
+use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand};
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, ProbeKind, ProbeTarget};
+use defib_engine::record::JournalBatch;
+use defib_engine::route::ApiRoute;
+use defib_engine::saved::SavedState;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 
 use defib::driver::{Driver, Ports};
 use defib::journal::recording::{Keeper, Recorder};
@@ -77,13 +77,13 @@ pub(crate) enum Side {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Entry {
     /// The program handed over what is to be written.
-    Wrote(Batch),
+    Wrote(JournalBatch),
     /// A step was started.
     Started(Deed),
     /// The way to a living API server changed.
-    Routed(Route),
+    Routed(ApiRoute),
     /// A person's pause is durable, or its end is.
-    Paused(Option<Tick>),
+    Paused(Option<MonotonicTime>),
     /// The program was killed.
     Killed,
     /// It was started again.
@@ -93,45 +93,45 @@ pub(crate) enum Entry {
 /// What the program hands out in one turn.
 #[derive(Default)]
 struct Desk {
-    batches: Vec<Batch>,
-    wishes: Vec<(Target, ProbeKind)>,
-    steps: Vec<Step>,
-    route: Option<Route>,
-    replies: Vec<(u64, Reply)>,
+    batches: Vec<JournalBatch>,
+    wishes: Vec<(ProbeTarget, ProbeKind)>,
+    steps: Vec<StepPermit>,
+    route: Option<ApiRoute>,
+    replies: Vec<(u64, CommandReply)>,
     recorder: Option<Recorder>,
 }
 
 impl Ports for Desk {
-    fn takes(&mut self, event: &Event) {
+    fn takes(&mut self, event: &EngineEvent) {
         self.recorder.iter_mut().for_each(|recorder| recorder.takes(event));
     }
 
-    fn turns<'a>(&mut self, now: Now, due: impl Iterator<Item = &'a ClusterId>) {
+    fn turns<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
         if let Some(recorder) = &mut self.recorder {
             recorder.turns(now, due);
         }
     }
 
-    fn write(&mut self, batch: Batch) {
+    fn write(&mut self, batch: JournalBatch) {
         self.recorder.iter_mut().for_each(|recorder| recorder.wrote(&batch));
         self.batches.push(batch);
     }
 
-    fn ask(&mut self, target: Target, kind: ProbeKind) {
+    fn ask(&mut self, target: ProbeTarget, kind: ProbeKind) {
         self.wishes.push((target, kind));
     }
 
-    fn start(&mut self, step: Step) {
+    fn start(&mut self, step: StepPermit) {
         self.steps.push(step);
     }
 
-    fn route(&mut self, _: &ClusterId, route: Route) {
+    fn route(&mut self, _: &ClusterId, route: ApiRoute) {
         self.route = Some(route);
     }
 
-    fn publish(&mut self, _: &ClusterId, _: &Status) {}
+    fn publish(&mut self, _: &ClusterId, _: &ClusterStatus) {}
 
-    fn reply(&mut self, command: u64, reply: Reply) {
+    fn reply(&mut self, command: u64, reply: CommandReply) {
         self.replies.push((command, reply));
     }
 }
@@ -147,18 +147,18 @@ pub(crate) struct Play {
     /// Batches handed over so far.
     pub(crate) writes: u64,
     /// What happened, the newest last; bounded.
-    pub(crate) story: Vec<(Tick, Entry)>,
+    pub(crate) story: Vec<(MonotonicTime, Entry)>,
     cluster: ClusterId,
-    settings: Settings,
+    settings: FleetSettings,
     driver: Option<Driver<Desk>>,
-    now: Tick,
+    now: MonotonicTime,
     wall_jump_ms: i64,
-    paper: Vec<(Tick, Batch)>,
+    paper: Vec<(MonotonicTime, JournalBatch)>,
     /// The journal has answered by then whatever it was given; it has one writer, and answers in order.
-    answered_at: Tick,
-    wake: Option<Tick>,
+    answered_at: MonotonicTime,
+    wake: Option<MonotonicTime>,
     /// What a person asked and has no answer to, and when.
-    asked: BTreeMap<u64, (Tick, Ask)>,
+    asked: BTreeMap<u64, (MonotonicTime, OperatorAction)>,
     last_command: u64,
     lottery: Lottery,
     /// Where flight recordings are kept; none: nowhere.
@@ -168,7 +168,7 @@ pub(crate) struct Play {
 impl Play {
     /// The program with these settings, which know one cluster, beside this model. It has not begun.
     #[must_use]
-    pub(crate) fn new(settings: Settings, model: Model, seed: u64) -> Play {
+    pub(crate) fn new(settings: FleetSettings, model: Model, seed: u64) -> Play {
         let cluster = settings.clusters.keys().next().cloned().unwrap_or_default();
         Play {
             world: World::new(&settings, model, seed),
@@ -179,10 +179,10 @@ impl Play {
             cluster,
             settings,
             driver: None,
-            now: Tick(0),
+            now: MonotonicTime(0),
             wall_jump_ms: 0,
             paper: Vec::new(),
-            answered_at: Tick(0),
+            answered_at: MonotonicTime(0),
             wake: None,
             asked: BTreeMap::new(),
             last_command: 0,
@@ -193,9 +193,9 @@ impl Play {
 
     /// Both clocks.
     #[must_use]
-    pub(crate) fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> ClockReading {
         let wall = BEGINS.0.saturating_add_unsigned(self.now.0).saturating_add(self.wall_jump_ms);
-        Now { mono: self.now, wall: UnixMs(wall) }
+        ClockReading { mono: self.now, wall: UnixMs(wall) }
     }
 
     /// Puts the wall clock ahead, or back.
@@ -205,7 +205,7 @@ impl Play {
 
     /// What the program makes of the cluster; none while it does not run.
     #[must_use]
-    pub(crate) fn status(&self) -> Option<&Status> {
+    pub(crate) fn status(&self) -> Option<&ClusterStatus> {
         self.driver.as_ref()?.status(&self.cluster)
     }
 
@@ -221,21 +221,21 @@ impl Play {
             self.note(Entry::Killed);
         }
         self.world.hang_up();
-        self.answered_at = Tick(0);
+        self.answered_at = MonotonicTime(0);
         self.asked.clear();
         self.wake = None;
     }
 
     /// A person asks for something, if the program runs.
-    pub(crate) fn ask(&mut self, ask: Ask) {
+    pub(crate) fn ask(&mut self, ask: OperatorAction) {
         if !self.runs() {
             return;
         }
         self.last_command += 1;
         let id = self.last_command;
         self.asked.insert(id, (self.now, ask.clone()));
-        let command = Command { id, by: "somebody".to_owned(), ask };
-        self.world.tell(Duration::from_millis(1), Event::Asked(command));
+        let command = OperatorCommand { id, by: "somebody".to_owned(), kind: ask };
+        self.world.tell(Duration::from_millis(1), EngineEvent::CommandReceived(command));
     }
 
     /// Approves what is proposed, if anything is.
@@ -243,7 +243,7 @@ impl Play {
         let Some(run) = self.status().and_then(|status| status.proposal.as_ref()).map(|one| one.run.clone()) else {
             return;
         };
-        self.ask(Ask::Approve { cluster: self.cluster.clone(), run });
+        self.ask(OperatorAction::Approve { cluster: self.cluster.clone(), run });
     }
 
     /// Starts it with what is on the paper; nothing happens while it runs.
@@ -262,12 +262,12 @@ impl Play {
     }
 
     /// When something comes next.
-    pub(crate) fn next(&self) -> Option<Tick> {
+    pub(crate) fn next(&self) -> Option<MonotonicTime> {
         [self.world.next(), self.wake].into_iter().flatten().min().map(|at| at.max(self.now))
     }
 
     /// Plays what comes next, at most up to `end`; false when `end` is reached.
-    pub(crate) fn turn(&mut self, end: Tick) -> bool {
+    pub(crate) fn turn(&mut self, end: MonotonicTime) -> bool {
         let at = self.next().unwrap_or(end);
         if at > end {
             self.now = end;
@@ -282,7 +282,7 @@ impl Play {
             self.wake = None;
             return at < end;
         };
-        self.wake = driver.turn(events, now).map(|wake| wake.max(Tick(at.0 + 1)));
+        self.wake = driver.turn(events, now).map(|wake| wake.max(MonotonicTime(at.0 + 1)));
         let mut desk = std::mem::take(&mut driver.ports);
         driver.ports.recorder = desk.recorder.take();
         self.carry_out(desk);
@@ -312,17 +312,19 @@ impl Play {
     }
 
     /// What a person was told is what that person may count on.
-    fn heard(&mut self, id: u64, reply: &Reply) {
+    fn heard(&mut self, id: u64, reply: &CommandReply) {
         match (self.asked.remove(&id), reply) {
             // It counts from the word, however late the journal's answer is.
-            (Some((at, Ask::Pause { for_, .. })), Reply::Done(_)) => self.note(Entry::Paused(Some(at + for_))),
-            (Some((_, Ask::Resume { .. })), _) => self.note(Entry::Paused(None)),
+            (Some((at, OperatorAction::Pause { for_, .. })), CommandReply::Done(_)) => {
+                self.note(Entry::Paused(Some(at + for_)))
+            }
+            (Some((_, OperatorAction::Resume { .. })), _) => self.note(Entry::Paused(None)),
             _ => {}
         }
     }
 
     /// Hands a batch to the journal; true when the program died over it.
-    fn write(&mut self, batch: Batch) -> bool {
+    fn write(&mut self, batch: JournalBatch) -> bool {
         let crash = self.crash_here(!batch.intents.is_empty());
         self.writes += 1;
         self.note(Entry::Wrote(batch.clone()));
@@ -350,7 +352,7 @@ impl Play {
         };
         self.answered_at = self.answered_at.max(self.now + after);
         let after = self.answered_at.since(self.now);
-        self.world.tell(after, Event::Stored { cluster, batch: id, result });
+        self.world.tell(after, EngineEvent::BatchStored { cluster, batch: id, result });
         false
     }
 
@@ -373,7 +375,7 @@ impl Play {
     }
 
     /// Starts a step; true when the program died over it.
-    fn start(&mut self, step: &Step) -> bool {
+    fn start(&mut self, step: &StepPermit) -> bool {
         if self.crash == Some(Crash::Caller) && matches!(step.action(), Action::RestartService { .. }) {
             self.crash = None;
             self.world.cuts_next = true;
@@ -397,8 +399,8 @@ impl Play {
 }
 
 /// What a start reads from the paper: the same as from the journal's file.
-fn saved(paper: &[(Tick, Batch)], now: Tick) -> Saved {
-    let (mut saved, mut until) = (Saved::default(), Tick(0));
+fn saved(paper: &[(MonotonicTime, JournalBatch)], now: MonotonicTime) -> SavedState {
+    let (mut saved, mut until) = (SavedState::default(), MonotonicTime(0));
     for (written, batch) in paper {
         restore::apply_batch(&mut saved, batch, written.since(until));
         until = *written;

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use defib::playbook;
-use defib_engine::finding::Class;
-use defib_engine::settings::Mode;
-use defib_engine::status::Status;
-use defib_engine::time::Tick;
+use defib_engine::finding::Severity;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::MonotonicTime;
 use defib_model::fault::{Fault, Kind};
 use defib_model::vip::Way;
 use defib_model::{Model, world};
@@ -94,19 +94,19 @@ pub(crate) fn name_the_planted_fault() -> Result<(), Failed> {
 /// The finding and its node.
 fn longest_root(fault: &Fault, way: Way) -> Result<Option<(&'static str, String)>, String> {
     let playbooks = playbook::load(playbook::SHIPPED, None).map_err(|problems| problems.to_string())?;
-    let (mut settings, mut model) = (world::settings(3, Mode::Observe, playbooks), Model::well(3, way, 1));
+    let (mut settings, mut model) = (world::settings(3, OperatingMode::Observe, playbooks), Model::well(3, way, 1));
     if fault.kind.is_beneath() {
         world::ask_hypervisor(&mut settings);
         model = model.on_hypervisor(1);
     }
     let mut play = Play::new(settings, model, 1);
     play.begin();
-    while play.turn(Tick(FROM_S * 1_000)) {}
+    while play.turn(MonotonicTime(FROM_S * 1_000)) {}
     let shown_by = fault.kind.shown_by().map(|kind| Fault { kind, ..fault.clone() });
     std::iter::once(fault).chain(&shown_by).for_each(|fault| play.world.model.inflict(fault));
     let mut stood: BTreeMap<_, u64> = BTreeMap::new();
     for second in FROM_S + 1..=FROM_S + LASTS_S {
-        while play.turn(Tick(second * 1_000)) {}
+        while play.turn(MonotonicTime(second * 1_000)) {}
         if let Some(root) = play.status().and_then(root) {
             *stood.entry(root).or_default() += 1;
         }
@@ -115,8 +115,8 @@ fn longest_root(fault: &Fault, way: Way) -> Result<Option<(&'static str, String)
 }
 
 /// Of the worst incident; without one, the last risk of the lowest layer that nothing explains.
-fn root(status: &Status) -> Option<(&'static str, String)> {
-    let risks = status.findings.iter().filter(|one| one.class == Class::Risk && one.explained_by.is_empty());
-    let key = status.root().or_else(|| risks.min_by_key(|one| one.layer).map(|one| &one.key))?;
+fn root(status: &ClusterStatus) -> Option<(&'static str, String)> {
+    let risks = status.findings.iter().filter(|one| one.class == Severity::Risk && one.explained_by.is_empty());
+    let key = status.root_cause().or_else(|| risks.min_by_key(|one| one.layer).map(|one| &one.key))?;
     Some((key.rule, key.subject.to_string()))
 }

@@ -35,10 +35,10 @@ use std::time::Instant;
 use crate::play::{Crash, Entry, Play};
 use chance::Script;
 use company::Company;
-use defib_engine::check::{GUARDS, Guards};
-use defib_engine::fleet::Settings;
-use defib_engine::status::Status;
-use defib_engine::time::Tick;
+use defib_engine::check::{GUARDS, GuardSet};
+use defib_engine::fleet::FleetSettings;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::MonotonicTime;
 use defib_model::Model;
 use invariants::{Violation, Watch};
 use libtest_mimic::Arguments;
@@ -66,8 +66,8 @@ fn number(name: &str) -> Option<u64> {
 fn main() -> ExitCode {
     let began = Instant::now();
     let without = std::env::var("WITHOUT").ok();
-    let guards = match without.as_deref().map(|name| (name, Guards::all_but(name))) {
-        None => Guards::default(),
+    let guards = match without.as_deref().map(|name| (name, GuardSet::all_but(name))) {
+        None => GuardSet::default(),
         Some((_, Some(guards))) => guards,
         Some((name, None)) => {
             let names: Vec<&str> = GUARDS.iter().map(|guard| guard.name).collect();
@@ -99,7 +99,7 @@ fn main() -> ExitCode {
 
 /// Plays the seeds on every core; what is found is told in the order of the seeds, and besides as soon as it is found
 /// where they are many.
-fn many(found: &[u64], fresh: Range<u64>, guards: Guards) -> Tally {
+fn many(found: &[u64], fresh: Range<u64>, guards: GuardSet) -> Tally {
     let (began, all) = (Instant::now(), found.len() as u64 + (fresh.end - fresh.start));
     let (played, wrongs) = (AtomicU64::new(0), AtomicU64::new(0));
     on_every_core(found.iter().copied().chain(fresh), |seed, tally| {
@@ -137,7 +137,7 @@ fn on_every_core<T>(left: impl Iterator<Item = T> + Send, play: impl Fn(T, &mut 
 }
 
 /// Plays fixed seeds, one on each core, until the first violation. Returns it, and the tally of all seeds played.
-fn first_violation(guards: Guards, from: u64, within: u64) -> (Option<(u64, Violation)>, Tally) {
+fn first_violation(guards: GuardSet, from: u64, within: u64) -> (Option<(u64, Violation)>, Tally) {
     let mut whole = Tally::default();
     for first in (from..=within).step_by(cores()) {
         whole.add(many(&[], first..(first + cores() as u64).min(within + 1), guards));
@@ -154,7 +154,7 @@ fn told(name: &str, first: Option<&(u64, Violation)>) -> Option<u64> {
         println!("NOT CAUGHT: without {name} no seed violates anything");
         return None;
     };
-    let whole = many(&[*seed], 0..0, Guards::default());
+    let whole = many(&[*seed], 0..0, GuardSet::default());
     if !whole.violations.is_empty() {
         println!("NOT CAUGHT: SEED={seed} violates {invariant} with every guard, too: {text}");
         return None;
@@ -164,18 +164,18 @@ fn told(name: &str, first: Option<&(u64, Violation)>) -> Option<u64> {
 }
 
 /// Plays one seed to its end.
-fn play(seed: u64, guards: Guards, tally: &mut Tally, aloud: bool) {
+fn play(seed: u64, guards: GuardSet, tally: &mut Tally, aloud: bool) {
     play_recorded(seed, guards, tally, aloud, None);
 }
 
-fn play_recorded(seed: u64, guards: Guards, tally: &mut Tally, aloud: bool, recordings: Option<&Path>) {
+fn play_recorded(seed: u64, guards: GuardSet, tally: &mut Tally, aloud: bool, recordings: Option<&Path>) {
     play_crashing(seed, guards, tally, aloud, recordings, None);
 }
 
 /// Plays one seed to its end, with a crash beside its own; how often the program wrote.
 fn play_crashing(
     seed: u64,
-    guards: Guards,
+    guards: GuardSet,
     tally: &mut Tally,
     aloud: bool,
     recordings: Option<&Path>,
@@ -185,11 +185,11 @@ fn play_crashing(
     if aloud {
         println!("{script}");
     }
-    let settings = Settings { guards, ..script.settings() };
+    let settings = FleetSettings { guards, ..script.settings() };
     let mut play = Play::new(settings.clone(), script.model(), seed);
     play.recordings = recordings.map(Path::to_owned);
     play.crash = crash;
-    let second = script.second.map(|mode| Settings { mode, ..settings.clone() });
+    let second = script.second.map(|mode| FleetSettings { mode, ..settings.clone() });
     let settings: Vec<_> = std::iter::once(settings).chain(second).collect();
     let second = settings.get(1).map(|settings| Play::new(settings.clone(), script.model(), !seed));
     let mut company = Company::new(play, second);
@@ -200,7 +200,7 @@ fn play_crashing(
         let model = company.model();
         let over = script.single.as_ref().map_or_else(|| model.is_well(), |single| single.is_over(model));
         over_since_s = over.then(|| over_since_s.unwrap_or(second));
-        let end = Tick(second * 1_000);
+        let end = MonotonicTime(second * 1_000);
         while let Some((_, cue)) = script.cues.get(next).filter(|(at, _)| *at <= end) {
             if aloud {
                 println!("{:>7.1}s * {cue}", company.now().0 as f64 / 1_000.0);
@@ -241,9 +241,9 @@ fn play_crashing(
 /// Everything is repaired and closed, and a trouble that came alone was over in time.
 fn at_the_end(seed: u64, script: &Script, company: &mut Company, over_since_s: Option<u64>, tally: &mut Tally) {
     // What came and went is shown for ten minutes more.
-    let stands = |status: &&Status| {
+    let stands = |status: &&ClusterStatus| {
         let mut findings = status.incidents.iter().flat_map(|incident| &incident.findings);
-        findings.any(|key| !status.passing.contains(key))
+        findings.any(|key| !status.flapping_absent.contains(key))
     };
     if !company.model().is_well() {
         tally.unrepaired.push((seed, format!("not well {} s after the last fault was mended", script.calm_s)));
@@ -257,7 +257,7 @@ fn at_the_end(seed: u64, script: &Script, company: &mut Company, over_since_s: O
         if !tally.repaired(single, over_s) {
             let took = over_s.map_or_else(|| "never".to_owned(), |over_s| format!("after {over_s} s"));
             let text = format!("{}: over {took}, and {} s are allowed", single.name, single.bound_s);
-            tally.violations.push((seed, Tick(script.lasts_s * 1_000), ("repaired", text)));
+            tally.violations.push((seed, MonotonicTime(script.lasts_s * 1_000), ("repaired", text)));
         }
     }
 }
@@ -274,7 +274,7 @@ fn people_help(model: &mut Model, since: &mut BTreeMap<String, u64>, second: u64
 }
 
 /// What one of the programs did.
-fn tell(number: usize, at: Tick, entry: &Entry) {
+fn tell(number: usize, at: MonotonicTime, entry: &Entry) {
     if number > 0 {
         print!("[{number}]");
     }

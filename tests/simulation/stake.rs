@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 use defib_model::Model;
 
 /// What is lost so soon after a step was lost with or without it.
@@ -15,7 +15,7 @@ const HARM_KNOWN_WITHIN: Duration = Duration::from_secs(45);
 const HARM_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 pub(crate) struct Stake {
-    at: Tick,
+    at: MonotonicTime,
     voters: usize,
     served: bool,
     /// The nodes whose API server was ready.
@@ -24,16 +24,16 @@ pub(crate) struct Stake {
     members: BTreeSet<String>,
     /// Those of them that a person has stopped or upgraded since. What goes with them is not the step's doing.
     taken: BTreeSet<String>,
-    lost_since: Option<Tick>,
+    lost_since: Option<MonotonicTime>,
 }
 
 impl Stake {
-    pub(crate) fn new(at: Tick, voters: usize, served: bool, ready: BTreeSet<String>) -> Stake {
+    pub(crate) fn new(at: MonotonicTime, voters: usize, served: bool, ready: BTreeSet<String>) -> Stake {
         Stake { at, voters, served, ready, members: BTreeSet::new(), taken: BTreeSet::new(), lost_since: None }
     }
 
     /// Whether some of it has been gone for so long that the program must know. `seen`: every answer reaches it.
-    pub(crate) fn is_lost(&mut self, model: &Model, seen: bool, now: Tick) -> bool {
+    pub(crate) fn is_lost(&mut self, model: &Model, seen: bool, now: MonotonicTime) -> bool {
         if now.since(self.at) > HARM_WITHIN {
             return false;
         }

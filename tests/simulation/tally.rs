@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::action::ActionClass;
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 use serde_json::{Value, json};
 
 use crate::invariants::{INVARIANTS, Violation};
@@ -21,7 +21,7 @@ const PRINTED: usize = 20;
 pub(crate) struct Tally {
     pub(crate) seeds: u64,
     pub(crate) virtual_s: u64,
-    pub(crate) violations: Vec<(u64, Tick, Violation)>,
+    pub(crate) violations: Vec<(u64, MonotonicTime, Violation)>,
     pub(crate) unrepaired: Vec<(u64, String)>,
     pub(crate) faults: BTreeMap<&'static str, u64>,
     pub(crate) actions: BTreeMap<String, u64>,
@@ -78,7 +78,7 @@ impl Tally {
     }
 
     /// Counts what a program did.
-    pub(crate) fn count(&mut self, number: usize, at: Tick, entry: &Entry) {
+    pub(crate) fn count(&mut self, number: usize, at: MonotonicTime, entry: &Entry) {
         match entry {
             Entry::Started(deed) if deed.action.class() > ActionClass::Harmless => {
                 // Who leads next is no kind of action.

@@ -4,7 +4,7 @@
 
 use std::fmt::Write;
 
-use defib_engine::diagnosis::{self, Place, Rule};
+use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
 
 /// The file, from the root.
 pub(crate) const FILE: &str = "deploy/prometheus/defib.rules.yaml";
@@ -20,18 +20,19 @@ const NODES: &str = "{{ range $i, $one := query (printf \"defib_finding{cluster=
 pub(crate) fn rules(written: &str) -> Result<String, String> {
     let (by_hand, _) = written.split_once(MADE).ok_or_else(|| format!("{FILE} lacks the line {MADE}"))?;
     let mut text = format!("{by_hand}{MADE}");
-    diagnosis::ALL.iter().filter(|rule| can_be_a_root(rule)).for_each(|rule| alert(&mut text, rule));
+    diagnosis::ALL_RULES.iter().filter(|rule| can_be_a_root(rule)).for_each(|rule| alert(&mut text, rule));
     Ok(text)
 }
 
 /// It opens incidents or explains them.
-fn can_be_a_root(rule: &Rule) -> bool {
-    let explains = |other: &&Rule| other.class.hurts() && diagnosis::map::link(rule, other).is_some();
-    let through = |other: &&Rule| diagnosis::map::link(rule, other).is_some() && can_be_a_root(other);
-    rule.class.hurts() || diagnosis::ALL.iter().any(explains) || diagnosis::ALL.iter().any(through)
+fn can_be_a_root(rule: &DiagnosisRule) -> bool {
+    let explains =
+        |other: &&DiagnosisRule| other.class.is_failure() && diagnosis::map::causal_link(rule, other).is_some();
+    let through = |other: &&DiagnosisRule| diagnosis::map::causal_link(rule, other).is_some() && can_be_a_root(other);
+    rule.class.is_failure() || diagnosis::ALL_RULES.iter().any(explains) || diagnosis::ALL_RULES.iter().any(through)
 }
 
-fn alert(text: &mut String, rule: &Rule) {
+fn alert(text: &mut String, rule: &DiagnosisRule) {
     let name = rule.name;
     let words = name.split('-').map(|word| word[..1].to_uppercase() + &word[1..]);
     let summary = format!("{{{{ $labels.cluster }}}}: {}", rule.title.replace("{node}", NODES));
@@ -43,9 +44,9 @@ fn alert(text: &mut String, rule: &Rule) {
         summary.replace('\'', "''")
     );
     // An alert cannot know whether the cluster runs Talos.
-    let both = [&["On Talos:"], rule.next, &["Without Talos:"], rule.without_talos].concat();
-    for step in if rule.without_talos.is_empty() { rule.next } else { &both } {
-        let _ = writeln!(text, "            {}", Place::default().fill(step));
+    let both = [&["On Talos:"], rule.next_steps, &["Without Talos:"], rule.non_talos_steps].concat();
+    for step in if rule.non_talos_steps.is_empty() { rule.next_steps } else { &both } {
+        let _ = writeln!(text, "            {}", TemplateVars::default().render(step));
     }
     let _ = writeln!(text, "          runbook_url: {RUNBOOK}{name}");
 }

@@ -3,8 +3,8 @@
 
 use std::fmt::Write;
 
-use defib_engine::diagnosis::map::{self, COMPONENTS, EXCEPTIONS, Link, Need, Reach};
-use defib_engine::diagnosis::{self, Rule};
+use defib_engine::diagnosis::map::{self, COMPONENTS, CausalLink, DependencyKind, FaultScope, LINK_OVERRIDES};
+use defib_engine::diagnosis::{self, DiagnosisRule};
 
 pub(crate) fn write(page: &mut String) {
     page.push_str(
@@ -13,30 +13,31 @@ pub(crate) fn write(page: &mut String) {
          ## Parts\n\n| part | always needs | needs directly | needs to live | a node's fault counts for the cluster on | findings |\n|---|---|---|---|---|---|\n",
     );
     for row in COMPONENTS {
-        let needs = [Need::Always, Need::Directly, Need::ToLive].map(|how| {
-            let used = row.needs.iter().filter(|(need, _)| *need == how).flat_map(|(_, all)| *all);
+        let needs = [DependencyKind::Transitive, DependencyKind::Direct, DependencyKind::Liveness].map(|how| {
+            let used = row.dependencies.iter().filter(|(need, _)| *need == how).flat_map(|(_, all)| *all);
             Vec::from_iter(used.map(|part| part.spec().name)).join(", ")
         });
-        let reach = match row.reach {
-            Reach::Any => "any node",
-            Reach::Most => "most nodes",
-            Reach::Holder => "the last holder",
+        let reach = match row.fault_scope {
+            FaultScope::AnyNode => "any node",
+            FaultScope::Majority => "most nodes",
+            FaultScope::VipHolder => "the last holder",
         };
-        let own = rules().filter(|rule| rule.part == row.part);
-        let own =
-            Vec::from_iter(own.map(|rule| format!("{} ({})", rule.name, format!("{:?}", rule.ill).to_lowercase())));
+        let own = rules().filter(|rule| rule.component == row.component);
+        let own = Vec::from_iter(
+            own.map(|rule| format!("{} ({})", rule.name, format!("{:?}", rule.failure_mode).to_lowercase())),
+        );
         let _ = writeln!(page, "| {} | {} | {reach} | {} |", row.name, needs.join(" | "), own.join(", "));
     }
     page.push_str("\n## Exceptions\n\n| cause | effect | explains it | why |\n|---|---|---|---|\n");
-    for row in EXCEPTIONS {
+    for row in LINK_OVERRIDES {
         let (causes, effects) = (names(row.causes.iter().copied()), names(row.effects.iter().copied()));
-        let _ = writeln!(page, "| {causes} | {effects} | {} | {} |", row.link.map_or("never", when), row.why);
+        let _ = writeln!(page, "| {causes} | {effects} | {} | {} |", row.link.map_or("never", when), row.rationale);
     }
     page.push_str("\n## Every link\n\nThe findings that can explain each finding. While defib is cut off, `observer-isolated` explains them, too.\n");
     for rule in rules() {
         let _ = write!(page, "\n### {}\n\n", rule.name);
-        let causes = || map::causes(rule).filter(|(cause, _)| cause.part != map::Part::Sight);
-        for link in [Link::Always, Link::IfFirst, Link::IfFresh] {
+        let causes = || map::possible_causes(rule).filter(|(cause, _)| cause.component != map::Part::ObserverNetwork);
+        for link in [CausalLink::Always, CausalLink::IfEarlier, CausalLink::IfRecent] {
             let such = names(causes().filter(|(_, how)| *how == link).map(|(cause, _)| cause));
             if !such.is_empty() {
                 let _ = writeln!(page, "- {}: {such}", when(link));
@@ -48,18 +49,18 @@ pub(crate) fn write(page: &mut String) {
     }
 }
 
-fn rules() -> impl Iterator<Item = &'static Rule> {
-    diagnosis::ALL.iter().copied()
+fn rules() -> impl Iterator<Item = &'static DiagnosisRule> {
+    diagnosis::ALL_RULES.iter().copied()
 }
 
-fn names(rules: impl Iterator<Item = &'static Rule>) -> String {
+fn names(rules: impl Iterator<Item = &'static DiagnosisRule>) -> String {
     Vec::from_iter(rules.map(|rule| rule.name)).join(", ")
 }
 
-fn when(link: Link) -> &'static str {
+fn when(link: CausalLink) -> &'static str {
     match link {
-        Link::Always => "always",
-        Link::IfFirst => "if it began first",
-        Link::IfFresh => "if it began first, and is fresh or grave",
+        CausalLink::Always => "always",
+        CausalLink::IfEarlier => "if it began first",
+        CausalLink::IfRecent => "if it began first, and is fresh or grave",
     }
 }

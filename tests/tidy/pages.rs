@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use defib_engine::proof::Proof;
+use defib_engine::proof::PlaybookProof;
 
 /// Files and folders that a page names in backticks: `src/…`, `tests/…`, `docs/…`, `deploy/…`, `playbooks/…`. A name
 /// with a placeholder or a star is none.
@@ -42,9 +42,9 @@ fn the_key_that_allows_each_playbook_is_right() -> Result<(), String> {
     let page = super::read(&super::root().join("docs/configuration.md"))?;
     for playbook in defib::playbook::load(defib::playbook::SHIPPED, None).map_err(|problems| problems.to_string())? {
         let key = match playbook.proof {
-            _ if playbook.only_by_hand() => "only `defib recover` starts it",
-            Proof::Drilled { .. } | Proof::Harmless => "| `arm` |",
-            Proof::Unproven => "| `arm-unproven` |",
+            _ if playbook.is_manual_only() => "only `defib recover` starts it",
+            PlaybookProof::LabTested { .. } | PlaybookProof::Harmless => "| `arm` |",
+            PlaybookProof::Unproven => "| `arm-unproven` |",
         };
         let name = format!("`{}`", playbook.name);
         let row = page.lines().find(|line| line.starts_with('|') && line.contains(&name));

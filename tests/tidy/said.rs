@@ -3,8 +3,8 @@
 //! Made from the engine's own tables, so that whoever adds a finding, a check, a playbook or an action is asked for a
 //! scenario. Left out: whether the scenario is a good one.
 
-use defib_engine::action::FORMS;
-use defib_engine::check::{Check, GUARDS, REQUIREMENTS};
+use defib_engine::action::ACTION_SPECS;
+use defib_engine::check::{GUARDS, REQUIREMENTS, SafetyCheck};
 use defib_engine::diagnosis;
 
 /// Something that must be shown: its name, the label of the lines that may show it, and the words of which one of them
@@ -44,13 +44,13 @@ const ENDS: [&str; 7] =
 pub(crate) fn wanted() -> Result<Vec<Wanted>, String> {
     let mut all = Vec::new();
     let mut want = |name: String, label: &'static str, words: Vec<String>| all.push(Wanted { name, label, words });
-    for rule in diagnosis::ALL {
+    for rule in diagnosis::ALL_RULES {
         // Its name, its node if it has one, and in full what was seen: a scenario that is not about it leaves that out.
         let told = ["", " cp1", " cp2", " cp3"].map(|node| format!(" {}{node}: ", rule.name)).to_vec();
         want(format!("finding {} raised", rule.name), " finding ", told.clone());
         want(format!("finding {} cleared", rule.name), " cleared ", told);
     }
-    let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check: &&Check| check.name).chain(["when"]);
+    let checks = GUARDS.iter().chain(REQUIREMENTS).map(|check: &&SafetyCheck| check.name).chain(["when"]);
     for check in checks {
         if ASKED_FOR.contains(&check) {
             want(format!("check {check} that holds"), ANSWERED[1], vec![format!(" ({check})")]);
@@ -61,7 +61,7 @@ pub(crate) fn wanted() -> Result<Vec<Wanted>, String> {
     for playbook in defib::playbook::load(defib::playbook::SHIPPED, None).map_err(|problems| problems.to_string())? {
         let name = &playbook.name;
         want(format!("playbook {name} that runs"), " decision R-", vec![format!(" {name} ")]);
-        if playbook.only_by_hand() {
+        if playbook.is_manual_only() {
             let held = ["cp1", "cp2", "cp3"].map(|node| format!("{name} {node} held for "));
             want(format!("playbook {name} that is held"), ANSWERED[0], held.to_vec());
         } else {
@@ -71,7 +71,7 @@ pub(crate) fn wanted() -> Result<Vec<Wanted>, String> {
             want(format!("the level from {name} to {next}"), " run      R-", vec![format!("; next level: {next}")]);
         }
     }
-    for form in FORMS {
+    for form in ACTION_SPECS {
         want(format!("action {}", form.name), " start    ", vec![format!(" {} ", form.name)]);
     }
     for (name, words) in LIFTS {

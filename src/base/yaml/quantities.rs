@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::limit::Limit;
+use defib_engine::limit::RateLimit;
 
 use super::reader::{YamlReader, quote_value};
 use super::tree::{SourcePosition, YamlNode};
@@ -40,7 +40,7 @@ impl YamlReader<'_> {
     }
 
     /// Parses a count per duration, such as `2 per 1h`.
-    pub fn limit(&self, node: &YamlNode, label: &str) -> Option<Limit> {
+    pub fn limit(&self, node: &YamlNode, label: &str) -> Option<RateLimit> {
         let text = self.text(node, label)?;
         let parts = text.split_once(" per ").and_then(|(count, window)| Some((count.trim().parse().ok()?, window)));
         let Some((count, window)) = parts else {
@@ -51,6 +51,6 @@ impl YamlReader<'_> {
             self.error(node.position, format!("{label} {count} is not from 1 to {MAX_COUNT}"));
             return None;
         }
-        Some(Limit { count, window: self.parse_duration(node.position, window, label)? })
+        Some(RateLimit { count, window: self.parse_duration(node.position, window, label)? })
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::observation::{Facts, Observation, Path, Seen, Why};
+use defib_engine::observation::{Observation, ProbeData, ProbeOutcome, ProbePath, UnknownCause};
 
 use crate::clients::{Clients, ClusterClients};
 
@@ -22,14 +22,16 @@ async fn of(cluster: &ClusterClients, seen: &[Observation]) -> Vec<String> {
     };
     let beneath = || {
         let own = seen.iter().filter(|one| one.target.cluster() == Some(&cluster.config.name));
-        own.filter(|one| one.path == Path::Hypervisor)
+        own.filter(|one| one.path == ProbePath::Hypervisor)
     };
     // If the hypervisor does not answer, or refuses a token, a finding reports it.
-    if !beneath().any(|one| matches!(one.seen, Seen::Healthy(_) | Seen::Unknown(Why::OwnSide(_)))) {
+    if !beneath()
+        .any(|one| matches!(one.outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownCause::LocalError(_))))
+    {
         return Vec::new();
     }
-    let machine = |one: &Observation| match &one.seen {
-        Seen::Healthy(Facts::HypervisorVm(vm)) => Some(vm.id),
+    let machine = |one: &Observation| match &one.outcome {
+        ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => Some(vm.id),
         _ => None,
     };
     driver.missing_privileges(named, &Vec::from_iter(beneath().filter_map(machine))).await

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use defib_engine::record::RunEnd;
+use defib_engine::record::RunOutcome;
 
 use super::{End, LOOK_EVERY, Talk};
 use crate::api::{Offer, Record};
@@ -52,7 +52,7 @@ impl Talk<'_> {
             for record in &told {
                 after = record.revision;
                 if let Some(end) = self.heard(run, record) {
-                    let helped = |ended| matches!(ended, Some(RunEnd::Recovered | RunEnd::Helped));
+                    let helped = |ended| matches!(ended, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered));
                     return (end, matches!(&record.body, Body::Run(run) if helped(run.end())));
                 }
             }
@@ -89,18 +89,18 @@ impl Talk<'_> {
         let Body::Run(ended) = &record.body else { return None };
         let text = format!("{run}: {}", ended.text);
         Some(match ended.end() {
-            Some(RunEnd::Told) => End::new(Exit::Well, "told", text),
-            Some(RunEnd::Recovered) => End::new(Exit::Well, "recovered", text),
-            Some(RunEnd::Helped) => {
+            Some(RunOutcome::InstructionsIssued) => End::new(Exit::Well, "told", text),
+            Some(RunOutcome::Recovered) => End::new(Exit::Well, "recovered", text),
+            Some(RunOutcome::PartiallyRecovered) => {
                 End::new(Exit::Unhealthy, "not-recovered", format!("{text}. It helped, but not enough"))
             }
-            Some(RunEnd::Withdrawn) => End::new(Exit::Held, "held", text),
-            Some(RunEnd::Refused) => End::new(Exit::Held, "refused", text),
-            Some(RunEnd::CutOff) => {
+            Some(RunOutcome::Withdrawn) => End::new(Exit::Held, "held", text),
+            Some(RunOutcome::Refused) => End::new(Exit::Held, "refused", text),
+            Some(RunOutcome::Interrupted) => {
                 let text = format!("{text}; `defib status` tells whether that is repaired, or how to do it by hand");
                 End::new(Exit::CannotTell, "cannot-tell", text)
             }
-            Some(RunEnd::Failed | RunEnd::CameBack) | None => {
+            Some(RunOutcome::Failed | RunOutcome::Recurred) | None => {
                 End::new(Exit::Unhealthy, "not-recovered", format!("{text}; a person is needed"))
             }
         })

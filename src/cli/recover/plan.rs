@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use defib_engine::action::ActionClass;
-use defib_engine::hold::{BUDGET, WHEN};
+use defib_engine::blocker::{BUDGET_GUARD, WHEN_CONDITION};
 
 use super::End;
 use crate::api::{Level, LiftedBy, Named, Offer, State, aside, blockers, distance};
@@ -191,7 +191,7 @@ fn blocked(plans: &[Offer]) -> String {
     };
     let why = holds.first().map_or("", |hold| hold.text.as_str());
     let only = |check: &str| holds.iter().all(|hold| hold.check == check && hold.lifted_by == LiftedBy::Time);
-    let way_out = match (only(WHEN), only(BUDGET)) {
+    let way_out = match (only(WHEN_CONDITION), only(BUDGET_GUARD)) {
         (true, _) => ". To run it now, add --waive-for",
         (_, true) => ". To run it past its limits, add --pass-limits",
         _ => "",
@@ -231,20 +231,20 @@ pub(super) async fn ask(question: &str) -> String {
 mod tests {
     use super::*;
     use crate::api::{Frame, Watched, state};
-    use defib_engine::status::Status;
+    use defib_engine::status::ClusterStatus;
 
     #[test]
     fn a_journal_that_does_not_answer_is_told_wherever_it_was_asked() {
-        let told = |status: Option<&Status>| {
+        let told = |status: Option<&ClusterStatus>| {
             let frame = Frame {
                 watched: Watched { name: "prod".to_owned(), ..Watched::default() },
-                mode: defib_engine::settings::Mode::Act,
+                mode: defib_engine::settings::OperatingMode::Act,
                 ..Frame::default()
             };
             notices(&state(frame, status)).iter().any(|line| line.contains("the journal does not answer"))
         };
-        assert!(told(Some(&Status::default())));
-        assert!(!told(Some(&Status { store_answers: true, ..Status::default() })));
+        assert!(told(Some(&ClusterStatus::default())));
+        assert!(!told(Some(&ClusterStatus { journal_available: true, ..ClusterStatus::default() })));
         assert!(!told(None), "nothing was asked of it yet");
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_engine::finding::Class;
-use defib_engine::settings::Mode;
+use defib_engine::finding::Severity;
+use defib_engine::settings::OperatingMode;
 use defib_engine::time::UnixMs;
 use serde::Serialize;
 
@@ -119,7 +119,12 @@ fn ms(duration: Duration) -> u64 {
 
 impl Verdict {
     /// `alone` is the state of the API over time without defib, and the end of that rehearsal.
-    pub(super) fn of(story: &Story, mode: Mode, played: &Played, alone: &(Vec<(Duration, bool)>, Duration)) -> Verdict {
+    pub(super) fn of(
+        story: &Story,
+        mode: OperatingMode,
+        played: &Played,
+        alone: &(Vec<(Duration, bool)>, Duration),
+    ) -> Verdict {
         let counted_at = story.counted_at();
         let (restored, away) = service(&played.service, played.ended, counted_at);
         let (alone_restored, alone_away) = service(&alone.0, alone.1, counted_at);
@@ -176,11 +181,11 @@ impl Verdict {
                 let nodes = self.nodes.entry(name.clone()).or_default();
                 nodes.extend(Some(&finding.scope).filter(|scope| *scope != "cluster").cloned());
                 self.not_named.retain(|wanted| wanted != name);
-                let class = defib_engine::diagnosis::rule(name).map(|rule| rule.class);
-                if class.is_some_and(|class| class.hurts()) {
+                let class = defib_engine::diagnosis::find_rule(name).map(|rule| rule.class);
+                if class.is_some_and(|class| class.is_failure()) {
                     self.detected_ms.get_or_insert(after_ms);
                 }
-                if class != Some(Class::Advice) && !self.seen.contains(name) {
+                if class != Some(Severity::Advice) && !self.seen.contains(name) {
                     self.seen.push(name.clone());
                 }
             }
@@ -263,7 +268,8 @@ impl Verdict {
     /// The cause that the story is about, if it was a root; otherwise the first root, or the cause behind it.
     fn root(&self) -> Option<&Root> {
         let cause = |root: &&Root| {
-            let outage = defib_engine::diagnosis::rule(&root.finding).is_some_and(|rule| rule.class == Class::Outage);
+            let outage =
+                defib_engine::diagnosis::find_rule(&root.finding).is_some_and(|rule| rule.class == Severity::Outage);
             self.about.contains(&root.finding.as_str()) && !outage
         };
         let first = self.roots.first();
@@ -382,7 +388,7 @@ fn ratio(ours: Duration, alone: Duration) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::time::Tick;
+    use defib_engine::time::MonotonicTime;
     use serde_json::{Value, json};
 
     use super::*;
@@ -400,7 +406,7 @@ mod tests {
         let service = service.iter().map(|(at, served)| (SECOND * *at, *served)).collect();
         Played {
             end,
-            ended: Tick(600_000).since(Tick(0)),
+            ended: MonotonicTime(600_000).since(MonotonicTime(0)),
             service,
             records,
             headline: None,
@@ -421,7 +427,7 @@ mod tests {
         ];
         let alone = (vec![(SECOND, false), (SECOND * 445, true)], SECOND * 500);
         let ours = played(End::Served, &[(1, false), (355, true)], records);
-        let verdict = Verdict::of(&story, Mode::Act, &ours, &alone);
+        let verdict = Verdict::of(&story, OperatingMode::Act, &ours, &alone);
         assert!(verdict.ok && verdict.exit() == Exit::Well, "{verdict:?}");
         assert_eq!((verdict.restored_ms, verdict.alone_restored_ms), (Some(10_000), Some(100_000)));
         assert_eq!((verdict.ratio, verdict.away_ms, verdict.actions.len()), (Some(10.0), 354_000, 1));
@@ -443,7 +449,8 @@ mod tests {
             row("apiserver-down", "cp2", "cleared"),
         ];
         let played = Played { prevention: Some("Add memory.".to_owned()), ..played(End::Served, &[], records) };
-        let verdict = json!(Verdict::of(&story::named("vip-lost").unwrap(), Mode::Act, &played, &(Vec::new(), SECOND)));
+        let verdict =
+            json!(Verdict::of(&story::named("vip-lost").unwrap(), OperatingMode::Act, &played, &(Vec::new(), SECOND)));
         assert_eq!(verdict["open"], json!(["apiserver-down cp1", "vip-lost"]));
         assert_eq!(verdict["person"], "Add memory.");
     }
@@ -452,12 +459,12 @@ mod tests {
     fn what_was_never_found_or_never_came_back_is_no_success() {
         let story = story::named("vip-lost").unwrap();
         let alone = (Vec::new(), SECOND);
-        let blind = Verdict::of(&story, Mode::Act, &played(End::Served, &[], Vec::new()), &alone);
+        let blind = Verdict::of(&story, OperatingMode::Act, &played(End::Served, &[], Vec::new()), &alone);
         assert!(blind.exit() == Exit::Unhealthy && blind.sentence().contains("vip-lost"), "{blind:?}");
         let story = story::named("kill-etcd").unwrap();
-        let away = Verdict::of(&story, Mode::Act, &played(End::GaveUp, &[(1, false)], Vec::new()), &alone);
+        let away = Verdict::of(&story, OperatingMode::Act, &played(End::GaveUp, &[(1, false)], Vec::new()), &alone);
         assert!(away.exit() == Exit::Unhealthy && away.restored_ms.is_none() && away.sentence().contains("NOT back"));
-        let ended = Verdict::of(&story, Mode::Act, &played(End::Signal("SIGINT"), &[], Vec::new()), &alone);
+        let ended = Verdict::of(&story, OperatingMode::Act, &played(End::Signal("SIGINT"), &[], Vec::new()), &alone);
         assert_eq!(ended.exit(), Exit::CannotTell);
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use defib_engine::time::Human;
+use defib_engine::time::HumanDuration;
 use ratatui_core::style::{Color, Modifier, Style};
 use ratatui_core::text::Span;
 
@@ -154,7 +154,9 @@ pub(super) fn length(ms: Option<f64>) -> String {
         None => "?".to_owned(),
         Some(ms @ ..9.95) => format!("{ms:.1}ms"),
         Some(ms @ ..999.5) => format!("{ms:.0}ms"),
-        Some(ms) => Human(Duration::try_from_secs_f64((ms / 1000.0).max(1.0)).unwrap_or(Duration::MAX)).to_string(),
+        Some(ms) => {
+            HumanDuration(Duration::try_from_secs_f64((ms / 1000.0).max(1.0)).unwrap_or(Duration::MAX)).to_string()
+        }
     }
 }
 

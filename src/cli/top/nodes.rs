@@ -1,7 +1,7 @@
 //! The nodes of a cluster: a row for each with its layers, and the course of its figures.
 
 use defib_engine::diagnosis;
-use defib_engine::finding::Layer;
+use defib_engine::finding::StackLayer;
 
 use super::draw::{BOLD, DIM, Line, PLAIN, beside, boxed, fit, joined, length, line, signed, sparkline};
 use super::watch::{PLOTTED, Watch};
@@ -52,8 +52,9 @@ fn used(columns: &[Column]) -> usize {
 pub(super) fn table(watch: &Watch, state: &State, courses: bool, width: usize) -> Vec<Line> {
     let inner = width.saturating_sub(3);
     let mut columns = vec![Column::of(state, "node", 0, |node| line(node, BOLD))];
-    let layer =
-        |layer: Layer| Column::of(state, layer.name(), LAYER_MIN, |node| signed(&state.cell(layer, node).to_string()));
+    let layer = |layer: StackLayer| {
+        Column::of(state, layer.name(), LAYER_MIN, |node| signed(&state.cell(layer, node).to_string()))
+    };
     columns.extend(state.layers().into_iter().map(layer));
     // The words of the layers matter more than sparklines.
     let courses = courses && inner >= 76;
@@ -95,7 +96,7 @@ pub(super) fn table(watch: &Watch, state: &State, courses: bool, width: usize) -
 /// What belongs to no single node.
 fn shared(state: &State) -> Line {
     let vip = match &state.vip {
-        Some(_) => state.cell(Layer::Vip, "cluster").to_string(),
+        Some(_) => state.cell(StackLayer::Vip, "cluster").to_string(),
         None => "- none is configured".to_owned(),
     };
     let lost = state.findings.iter().any(|one| one.key.finding == diagnosis::ETCD_QUORUM_LOST && !one.passing);

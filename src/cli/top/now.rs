@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-use defib_engine::time::Human;
+use defib_engine::time::HumanDuration;
 
 use super::draw::{
     BADGE, BOLD, DIM, Line, PLAIN, TEXT_AT, beside, boxed, clock, colour, fit, joined, labelled, large, line, prose,
@@ -168,7 +168,7 @@ pub(super) fn stamp(event: &Event) -> Line {
 
 /// A duration of whole seconds.
 pub(super) fn whole(lasts: Duration) -> String {
-    if lasts.is_zero() { "0s".to_owned() } else { Human(lasts).to_string() }
+    if lasts.is_zero() { "0s".to_owned() } else { HumanDuration(lasts).to_string() }
 }
 
 /// `■■□□ restart-kubelet cp1 1 of 2 in 1h`.
@@ -181,7 +181,7 @@ fn gauge(limit: &Limit) -> Line {
     let rest = match room_in_ms {
         _ if *exhausted => "used up until you acknowledge it".to_owned(),
         Some(ms) => format!("full for {}", whole(Duration::from_secs(ms / 1000))),
-        None => format!("{used} of {of} in {}", Human(Duration::from_secs(*window_s))),
+        None => format!("{used} of {of} in {}", HumanDuration(Duration::from_secs(*window_s))),
     };
     joined([
         line(bar, if full { colour(Level::Risk) } else { PLAIN }),

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use defib_engine::finding::Layer;
-use defib_engine::time::Human;
+use defib_engine::finding::StackLayer;
+use defib_engine::time::HumanDuration;
 
 use super::draw::level_of;
 use crate::api::{Figures, Level, Record, State};
@@ -24,13 +24,18 @@ pub(super) struct Plotted {
     pub(super) short: &'static str,
     pub(super) title: &'static str,
     /// Its samples have the colour that this layer had.
-    layer: Layer,
+    layer: StackLayer,
     ms: fn(&Figures) -> Option<f64>,
 }
 
 pub(super) const PLOTTED: [Plotted; 2] = [
-    Plotted { short: "fsync p99", title: "etcd's disk: fsync p99", layer: Layer::Etcd, ms: |of| of.fsync_p99_ms },
-    Plotted { short: "/readyz", title: "API latency: /readyz", layer: Layer::Apiserver, ms: |of| of.apiserver_took_ms },
+    Plotted { short: "fsync p99", title: "etcd's disk: fsync p99", layer: StackLayer::Etcd, ms: |of| of.fsync_p99_ms },
+    Plotted {
+        short: "/readyz",
+        title: "API latency: /readyz",
+        layer: StackLayer::Apiserver,
+        ms: |of| of.apiserver_took_ms,
+    },
 ];
 
 /// A figure at one answer. Unknown is none, never zero.
@@ -114,9 +119,9 @@ impl Watch {
     }
 
     /// How old the states are, in whole seconds; none: there are none.
-    pub(super) fn age(&self, now: Instant) -> Option<Human> {
+    pub(super) fn age(&self, now: Instant) -> Option<HumanDuration> {
         let age = now.duration_since(self.heard_at?) + Duration::from_millis(self.states.first()?.age_ms);
-        Some(Human(Duration::from_secs(age.as_secs().max(1))))
+        Some(HumanDuration(Duration::from_secs(age.as_secs().max(1))))
     }
 
     /// The daemon's time, Unix milliseconds. It runs between answers, and stands still while they are stale. A model

@@ -26,7 +26,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, sleep_until, timeout_at};
-use defib_engine::observation::{Failure, Stage, Why};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
 use http_body_util::LengthLimitError;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
@@ -130,7 +130,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
         if let Some(speaker) = held {
             let lead = LEAD_MAX.min(deadline * 2 / 3);
             match self.unless_mute(self.answer(until, question(speaker)), until, lead).await {
-                Err(Trouble::Failed(Failure::Reset)) => {}
+                Err(Trouble::Failed(ProbeFailure::Reset)) => {}
                 answer => return answer,
             }
         }
@@ -169,7 +169,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
             answer = answer => answer,
         };
         match (answer, dialled) {
-            (Err(Trouble::Failed(Failure::Timeout(_))), Some(Trouble::Failed(failure))) => Err(failure.into()),
+            (Err(Trouble::Failed(ProbeFailure::Timeout(_))), Some(Trouble::Failed(failure))) => Err(failure.into()),
             (answer, _) => answer,
         }
     }
@@ -195,8 +195,9 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
             let made = async {
                 let (channel, certificate) = dial(address, &config, until, line.clone(), tell).await?;
                 let made = timeout_at(until, speaker(channel)).await;
-                let speaker =
-                    made.map_err(|_| Failure::Timeout(Stage::Handshake))?.map_err(|status| of_status(&status))?;
+                let speaker = made
+                    .map_err(|_| ProbeFailure::Timeout(TimeoutStage::Handshake))?
+                    .map_err(|status| of_status(&status))?;
                 Ok((speaker, ConnectionAge::new(&[certificate], None)))
             };
             let (speaker, age) = made.await.map_err(|trouble| refused(trouble, &line))?;
@@ -229,7 +230,7 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
             Err(_) => {
                 // The next request dials. That distinguishes a hanging process from a dead machine.
                 *self.held() = None;
-                return Err(Failure::Timeout(Stage::Response).into());
+                return Err(ProbeFailure::Timeout(TimeoutStage::Response).into());
             }
         };
         if status.source().is_some() {
@@ -251,7 +252,9 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
 /// A connection that was closed at once may have been refused: then the refusal is the reason.
 fn refused(trouble: Trouble, line: &Line) -> Trouble {
     match (trouble, line.refusal()) {
-        (Trouble::Failed(Failure::Reset), Some(words)) => Trouble::Unknown(Why::Unauthorized(words.to_owned())),
+        (Trouble::Failed(ProbeFailure::Reset), Some(words)) => {
+            Trouble::Unknown(UnknownCause::Unauthorized(words.to_owned()))
+        }
         (trouble, _) => trouble,
     }
 }
@@ -280,7 +283,7 @@ async fn dial<Speaker>(
     match timeout_at(until, made).await {
         Ok(Ok(channel)) => Ok((channel, shown)),
         Ok(Err(error)) => Err(of_status(&Status::from_error(Box::new(error)))),
-        Err(_) => Err(Failure::Timeout(Stage::Handshake).into()),
+        Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into()),
     }
 }
 
@@ -378,20 +381,20 @@ pub(crate) fn of_status(status: &Status) -> Trouble {
         if let Some(error) = error.downcast_ref::<io::Error>() {
             // HTTP/2 keeps the kind and the text of an error, not rustls's error itself.
             if let Some(words) = tls::refuses_us_in_words(&error.to_string()) {
-                return Trouble::Unknown(Why::Unauthorized(words.to_owned()));
+                return Trouble::Unknown(UnknownCause::Unauthorized(words.to_owned()));
             }
-            return failure::trouble_of_io(error, Stage::Response);
+            return failure::trouble_of_io(error, TimeoutStage::Response);
         }
         if error.is::<LengthLimitError>() {
-            return Failure::TooLarge.into();
+            return ProbeFailure::TooLarge.into();
         }
         if error.downcast_ref::<hyper::Error>().is_some_and(|error| error.is_closed() || error.is_canceled()) {
-            return Failure::Reset.into();
+            return ProbeFailure::Reset.into();
         }
         source = error.source();
     }
     if status.source().is_some() {
-        return Failure::Protocol(detail(status.message())).into();
+        return ProbeFailure::Protocol(detail(status.message())).into();
     }
     said(status.code(), status.message())
 }
@@ -400,12 +403,14 @@ pub(crate) fn of_status(status: &Status) -> Trouble {
 pub(crate) fn said(code: Code, text: &str) -> Trouble {
     let text = detail(text);
     match code {
-        Code::Unauthenticated | Code::PermissionDenied => Trouble::Unknown(Why::Unauthorized(text)),
+        Code::Unauthenticated | Code::PermissionDenied => Trouble::Unknown(UnknownCause::Unauthorized(text)),
         // tonic marks a message that is too large only by this text.
-        Code::OutOfRange if text.starts_with("Error, decoded message length too large") => Failure::TooLarge.into(),
+        Code::OutOfRange if text.starts_with("Error, decoded message length too large") => {
+            ProbeFailure::TooLarge.into()
+        }
         code => {
             let code = u16::try_from(i32::from(code)).unwrap_or(u16::MAX);
-            Failure::Status { code, detail: text }.into()
+            ProbeFailure::Status { code, detail: text }.into()
         }
     }
 }

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::time::{self, Duration};
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_engine::observation::{ClusterApi, Failure, Why};
+use defib_engine::observation::{ClusterApiState, ProbeFailure, UnknownCause};
 use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
@@ -70,7 +70,12 @@ impl Management {
     ///
     /// # Errors
     /// [`Trouble`] with the management cluster.
-    pub async fn marks(&self, node: (&str, IpAddr), closely: bool, deadline: Duration) -> Result<ClusterApi, Trouble> {
+    pub async fn marks(
+        &self,
+        node: (&str, IpAddr),
+        closely: bool,
+        deadline: Duration,
+    ) -> Result<ClusterApiState, Trouble> {
         let until = AwakeInstant::now() + deadline;
         let mut state = self.state.lock().await;
         let serves = if closely { SERVES_CLOSELY } else { SERVES };
@@ -101,7 +106,7 @@ impl Management {
             return Ok((cluster, parsed(machines)?));
         }
         let detail = format!("the management cluster has no Cluster {name} in the namespace {namespace}");
-        Err(Failure::Status { code: 404, detail }.into())
+        Err(ProbeFailure::Status { code: 404, detail }.into())
     }
 
     /// Asks over the kept connection. If the server has closed that, a new one replaces it.
@@ -109,14 +114,14 @@ impl Management {
         let access = self.credential.access(until).await?;
         if let Some(mut kept) = state.connection.take().filter(|kept| kept.serves(&access)) {
             match kept.get(path, until).await {
-                Err(Trouble::Failed(Failure::Reset)) => {}
+                Err(Trouble::Failed(ProbeFailure::Reset)) => {}
                 answer => {
                     state.connection = Some(kept).filter(|_| answer.is_ok());
                     return answer?.authorized();
                 }
             }
         }
-        let own_side = |text: String| Trouble::Unknown(Why::OwnSide(text));
+        let own_side = |text: String| Trouble::Unknown(UnknownCause::LocalError(text));
         let endpoints = self.credential.look(until).await.holds.endpoints;
         let server = endpoints.first().and_then(|url| Server::of(url));
         let Server { host, port } = server.ok_or_else(|| own_side("the kubeconfig names no server".to_owned()))?;
@@ -135,5 +140,5 @@ fn parsed<T: DeserializeOwned>(answer: Answer) -> Result<T, Trouble> {
     if answer.status != 200 {
         return Err(answer.into_failure().into());
     }
-    serde_json::from_str(&answer.body).map_err(|error| Failure::Garbage(detail(&error.to_string())).into())
+    serde_json::from_str(&answer.body).map_err(|error| ProbeFailure::Malformed(detail(&error.to_string())).into())
 }

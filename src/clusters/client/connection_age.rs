@@ -33,14 +33,14 @@ impl ConnectionAge {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use defib_engine::observation::{Failure, TlsFault};
+    use defib_engine::observation::{ProbeFailure, TlsFault};
 
     use crate::client::Trouble;
 
     /// Repeats a request until it fails because the server's certificate has expired.
     pub(crate) async fn await_expiry(request: impl AsyncFn() -> Option<Trouble>) {
         for _ in 0..600 {
-            if let Some(Trouble::Failed(Failure::Tls { fault: TlsFault::Expired(_), .. })) = request().await {
+            if let Some(Trouble::Failed(ProbeFailure::Tls { fault: TlsFault::Expired(_), .. })) = request().await {
                 return;
             }
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;

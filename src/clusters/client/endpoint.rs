@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_config::{Cluster, Vip, VipAddress};
-use defib_engine::observation::{Path, Why};
+use defib_engine::observation::{ProbePath, UnknownCause};
 use defib_engine::settings::VipProvider;
 use tokio::task::JoinSet;
 
@@ -86,25 +86,25 @@ impl ControlPlaneEndpoint {
 
     /// How a request reaches an API server, as far as that is known.
     #[must_use]
-    pub fn path(&self) -> Path {
+    pub fn path(&self) -> ProbePath {
         let state = self.state();
         let is_load_balancer = match self.vip.provider {
             _ if state.port != self.vip.port() => true,
             Some(provider) => provider == VipProvider::LoadBalancer,
             None => state.port != self.apiserver_port || state.has_balancing_name || state.has_several_backends,
         };
-        if is_load_balancer { Path::LoadBalancer(state.port) } else { Path::Vip }
+        if is_load_balancer { ProbePath::LoadBalancer(state.port) } else { ProbePath::Vip }
     }
 
     /// Opens a new connection.
     ///
     /// # Errors
-    /// [`Trouble`]. Without a credential, a port that accepts the connection gives [`Why::NoCredential`].
+    /// [`Trouble`]. Without a credential, a port that accepts the connection gives [`UnknownCause::NoCredential`].
     pub async fn open(&self, until: AwakeInstant) -> Result<Connection, Trouble> {
         let addresses = self.addresses(until).await?;
         let Some(credential) = &self.credential else {
             dial_first(&addresses, until).await?;
-            return Err(Trouble::Unknown(Why::NoCredential));
+            return Err(Trouble::Unknown(UnknownCause::NoCredential));
         };
         open_named(&self.vip.host(), &addresses, credential.access(until).await?, until).await
     }
@@ -157,7 +157,7 @@ impl ControlPlaneEndpoint {
     pub async fn leads_elsewhere(&self, connection: &Connection, until: AwakeInstant) -> bool {
         let sha256 = &connection.certificate.sha256;
         let has_changed = std::mem::replace(&mut self.state().certificate_sha256, sha256.clone()) != *sha256;
-        if !has_changed || self.vip.provider.is_some() || self.path() != Path::Vip {
+        if !has_changed || self.vip.provider.is_some() || self.path() != ProbePath::Vip {
             return false;
         }
         for _ in 0..TEST_CONNECTIONS_MAX {

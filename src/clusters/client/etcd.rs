@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use defib_base::awake_time;
-use defib_engine::observation::{EtcdMember, EtcdMembers, EtcdStatus, Failure, Stage};
+use defib_engine::observation::{EtcdMember, EtcdMembers, EtcdStatus, ProbeFailure, TimeoutStage};
 use etcd_client::{Channel, Client, Error, GetOptions};
 use http_body_util::Limited;
 use tonic::Status;
@@ -130,7 +130,7 @@ impl Member {
             Ok(EtcdMembers {
                 cluster_id: answer.header().map_or(0, etcd_client::ResponseHeader::cluster_id),
                 members: answer.members().iter().take(MEMBERS_MAX).map(member).collect(),
-                asked_at: Some(self.held.host()),
+                probed_address: Some(self.held.host()),
             })
         })
         .await
@@ -217,7 +217,7 @@ impl Snapshot {
         match awake_time::timeout(deadline, self.stream.message()).await {
             Ok(Ok(part)) => Ok(part.map(|part| part.blob().to_vec())),
             Ok(Err(error)) => Err(of_status(&status_of(error))),
-            Err(_) => Err(Failure::Timeout(Stage::Response).into()),
+            Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Response).into()),
         }
     }
 }

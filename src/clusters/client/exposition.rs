@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_base::promtext::{MetricsScanner, PrometheusSample};
-use defib_engine::observation::{Failure, Stage, Why};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
 use http_body_util::{BodyExt, Full};
 use hyper::Response;
 use hyper::body::{Bytes, Incoming};
@@ -45,7 +45,7 @@ impl Exposition {
     ///
     /// # Errors
     /// [`Trouble`], also in the middle of an answer: then the caller must forget the samples so far. Every status but
-    /// 200 is a failure; 401 and 403 are [`Why::Unauthorized`].
+    /// 200 is a failure; 401 and 403 are [`UnknownCause::Unauthorized`].
     pub async fn scrape(
         &self,
         names: &[&str],
@@ -77,11 +77,11 @@ impl Exposition {
             .body(Full::<Bytes>::default())
             .map_err(Trouble::own_side)?;
         let exchanged = timeout_at(until, exchange(stream, request, |response| scan(response, names, found))).await;
-        let (status, said) = exchanged.unwrap_or(Err(Failure::Timeout(Stage::Response).into()))?;
+        let (status, said) = exchanged.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))?;
         match status {
             200 => Ok(()),
-            401 | 403 => Err(Trouble::Unknown(Why::Unauthorized(format!("status {status}")))),
-            code => Err(Failure::Status { code, detail: detail(&String::from_utf8_lossy(&said)) }.into()),
+            401 | 403 => Err(Trouble::Unknown(UnknownCause::Unauthorized(format!("status {status}")))),
+            code => Err(ProbeFailure::Status { code, detail: detail(&String::from_utf8_lossy(&said)) }.into()),
         }
     }
 }
@@ -101,7 +101,7 @@ async fn scan(
         let Some(chunk) = frame.data_ref() else { continue };
         bytes += chunk.len();
         if bytes > BODY_BYTES_MAX {
-            return Err(Trouble::Failed(Failure::TooLarge));
+            return Err(Trouble::Failed(ProbeFailure::TooLarge));
         }
         if status == 200 {
             scanner.feed(chunk, &mut found);

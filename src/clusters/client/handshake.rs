@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_base::awake_time::AwakeInstant;
-use defib_engine::observation::{Failure, Stage};
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
@@ -40,6 +40,6 @@ pub(crate) async fn shown_at(address: SocketAddr, until: AwakeInstant) -> Result
     match shaken {
         _ if !chain.is_empty() => Ok(chain),
         Err(trouble) => Err(trouble),
-        Ok(_) => Err(Failure::Timeout(Stage::Handshake).into()),
+        Ok(_) => Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into()),
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use defib_base::awake_time::{self, timeout_at};
-use defib_engine::observation::Why;
+use defib_engine::observation::UnknownCause;
 use hyper::header::HeaderValue;
 use rustls::ClientConfig;
 use tokio::sync::watch;
@@ -154,7 +154,7 @@ impl Kept {
         let patience = if last.is_some() { until.min(awake_time::AwakeInstant::now() + rest) } else { until };
         match (self.ended(patience).await, last) {
             (Some(reading), _) | (None, Some(reading)) => reading.access,
-            (None, None) => Err(Trouble::Unknown(Why::OwnSide(hangs(began)))),
+            (None, None) => Err(Trouble::Unknown(UnknownCause::LocalError(hangs(began)))),
         }
     }
 
@@ -197,7 +197,7 @@ impl Kept {
         });
         if let Err(error) = spawned {
             self.state.send_modify(|state| state.reading = None);
-            return Err(Trouble::Unknown(Why::OwnSide(format!(
+            return Err(Trouble::Unknown(UnknownCause::LocalError(format!(
                 "cannot start a thread that reads our credential: {error}"
             ))));
         }
@@ -248,7 +248,7 @@ fn hangs(began: Instant) -> String {
 
 fn said(trouble: &Trouble) -> String {
     match trouble {
-        Trouble::Unknown(Why::OwnSide(text)) => text.clone(),
+        Trouble::Unknown(UnknownCause::LocalError(text)) => text.clone(),
         trouble => trouble.to_string(),
     }
 }
@@ -269,7 +269,7 @@ mod tests {
     impl Source for Disk {
         fn read(&self) -> Result<Access, Trouble> {
             let answer = self.answers.lock().unwrap().recv();
-            answer.unwrap_or(Err(Trouble::Unknown(Why::OwnSide("gone".to_owned())))).map(Access::from)
+            answer.unwrap_or(Err(Trouble::Unknown(UnknownCause::LocalError("gone".to_owned())))).map(Access::from)
         }
 
         fn holds(&self) -> Holds {
@@ -300,7 +300,7 @@ mod tests {
     }
 
     fn broken(text: &str) -> Trouble {
-        Trouble::Unknown(Why::OwnSide(text.to_owned()))
+        Trouble::Unknown(UnknownCause::LocalError(text.to_owned()))
     }
 
     #[tokio::test]
@@ -308,7 +308,9 @@ mod tests {
         let (kept, answer) = disk();
         for _ in 0..3 {
             let until = soon();
-            let Err(Trouble::Unknown(Why::OwnSide(why))) = kept.client_config(until).await else { unreachable!() };
+            let Err(Trouble::Unknown(UnknownCause::LocalError(why))) = kept.client_config(until).await else {
+                unreachable!()
+            };
             assert!(why.contains("does not answer"), "{why}");
             assert!(awake_time::AwakeInstant::now() >= until);
         }

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, sleep_until, timeout_at};
-use defib_engine::observation::{Failure, Stage, Why};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
 use defib_engine::time::UnixMs;
 use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
 use hyper::body::Bytes;
@@ -129,7 +129,7 @@ impl Kubernetes {
     /// has changed since. After a failure no connection is held.
     ///
     /// # Errors
-    /// [`Trouble`]: how the server failed, or why its state is unknown. 401 and 403 are [`Why::Unauthorized`].
+    /// [`Trouble`]: how the server failed, or why its state is unknown. 401 and 403 are [`UnknownCause::Unauthorized`].
     pub async fn get(&self, path: &str, until: AwakeInstant) -> Result<Answer, Trouble> {
         let access = self.credential.access(until).await?;
         let held = self.held().take().filter(|held| held.serves(&access));
@@ -173,7 +173,7 @@ impl Kubernetes {
     ) -> Result<Answer, Trouble> {
         if let Some(mut connection) = kept.take().filter(Connection::is_open) {
             match self.unless_silent(connection.get(path, until), until).await {
-                Err(Trouble::Failed(Failure::Reset)) => {}
+                Err(Trouble::Failed(ProbeFailure::Reset)) => {}
                 answer => {
                     *kept = Some(connection).filter(|_| answer.is_ok());
                     return answer?.authorized();
@@ -209,7 +209,7 @@ impl Kubernetes {
             answer = answer => answer,
         };
         match (answer, trouble) {
-            (Err(Trouble::Failed(Failure::Timeout(_))), Some(trouble @ Trouble::Failed(_))) => Err(trouble),
+            (Err(Trouble::Failed(ProbeFailure::Timeout(_))), Some(trouble @ Trouble::Failed(_))) => Err(trouble),
             (answer, _) => answer,
         }
     }
@@ -262,7 +262,7 @@ pub(super) async fn open_named(
     let began = AwakeInstant::now();
     let name = ServerName::try_from(host.to_owned()).map_err(Trouble::own_side)?;
     let stream = named::dial_first(addresses, until).await?;
-    let address = stream.peer_addr().map_err(|error| of_io(&error, Stage::Connect))?;
+    let address = stream.peer_addr().map_err(|error| of_io(&error, TimeoutStage::Connect))?;
     let host = match name {
         ServerName::DnsName(_) => format!("{host}:{}", address.port()),
         _ => address.to_string(),
@@ -375,7 +375,7 @@ impl Connection {
                 retry_after,
             })
         };
-        timeout_at(until, exchange).await.unwrap_or(Err(Failure::Timeout(Stage::Response).into()))
+        timeout_at(until, exchange).await.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))
     }
 }
 
@@ -388,29 +388,29 @@ impl Answer {
     /// The answer, unless its status refuses access.
     ///
     /// # Errors
-    /// 401 and 403 are [`Why::Unauthorized`].
+    /// 401 and 403 are [`UnknownCause::Unauthorized`].
     pub fn authorized(self) -> Result<Answer, Trouble> {
         match self.status {
-            401 => Err(Trouble::Unknown(Why::Unauthorized("status 401".to_owned()))),
-            403 => Err(Trouble::Unknown(Why::Unauthorized(FORBIDDEN.to_owned()))),
+            401 => Err(Trouble::Unknown(UnknownCause::Unauthorized("status 401".to_owned()))),
+            403 => Err(Trouble::Unknown(UnknownCause::Unauthorized(FORBIDDEN.to_owned()))),
             _ => Ok(self),
         }
     }
 
     /// The answer as a failure, for callers that need another status.
     #[must_use]
-    pub fn into_failure(self) -> Failure {
-        Failure::Status { code: self.status, detail: detail(&self.body) }
+    pub fn into_failure(self) -> ProbeFailure {
+        ProbeFailure::Status { code: self.status, detail: detail(&self.body) }
     }
 }
 
 fn of_body(error: &(dyn Error + Send + Sync + 'static)) -> Trouble {
     if error.is::<LengthLimitError>() {
-        return Failure::TooLarge.into();
+        return ProbeFailure::TooLarge.into();
     }
     match error.downcast_ref::<hyper::Error>() {
         Some(error) => of_hyper(error),
-        None => Failure::Protocol(detail(&error.to_string())).into(),
+        None => ProbeFailure::Protocol(detail(&error.to_string())).into(),
     }
 }
 
@@ -420,20 +420,20 @@ pub(crate) fn of_hyper(error: &hyper::Error) -> Trouble {
     while let Some(inner) = cause {
         if let Some(io) = inner.downcast_ref::<std::io::Error>() {
             if let Some(words) = tls::behind(io).and_then(tls::refuses_us) {
-                return Trouble::Unknown(Why::Unauthorized(words.to_owned()));
+                return Trouble::Unknown(UnknownCause::Unauthorized(words.to_owned()));
             }
-            return of_io(io, Stage::Response).into();
+            return of_io(io, TimeoutStage::Response).into();
         }
         cause = inner.source();
     }
     let text = || detail(&error.to_string());
     if error.is_parse_too_large() {
-        Failure::TooLarge.into()
+        ProbeFailure::TooLarge.into()
     } else if error.is_parse() {
-        Failure::Garbage(text()).into()
+        ProbeFailure::Malformed(text()).into()
     } else if error.is_incomplete_message() || error.is_closed() || error.is_canceled() {
-        Failure::Reset.into()
+        ProbeFailure::Reset.into()
     } else {
-        Failure::Protocol(text()).into()
+        ProbeFailure::Protocol(text()).into()
     }
 }

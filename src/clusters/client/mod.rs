@@ -31,7 +31,7 @@ pub(crate) mod testing;
 
 use std::time::Duration;
 
-use defib_engine::observation::{Failure, Seen, Why};
+use defib_engine::observation::{ProbeFailure, ProbeOutcome, UnknownCause};
 
 /// A TCP connection attempt ends after this time, also if the whole deadline is longer. A machine that is up answers a
 /// SYN in far less, and a lost SYN is sent again after 1 s.
@@ -45,10 +45,10 @@ pub(crate) const DETAIL_CHARS: usize = 160;
 pub enum Trouble {
     /// The other side failed.
     #[error("{0}")]
-    Failed(Failure),
+    Failed(ProbeFailure),
     /// The state of the other side is unknown.
     #[error("{0}")]
-    Unknown(Why),
+    Unknown(UnknownCause),
 }
 
 impl Trouble {
@@ -61,21 +61,21 @@ impl Trouble {
             said = format!("{said}: {error}");
             source = error.source();
         }
-        Trouble::Unknown(Why::OwnSide(said))
+        Trouble::Unknown(UnknownCause::LocalError(said))
     }
 }
 
-impl From<Failure> for Trouble {
-    fn from(failure: Failure) -> Trouble {
+impl From<ProbeFailure> for Trouble {
+    fn from(failure: ProbeFailure) -> Trouble {
         Trouble::Failed(failure)
     }
 }
 
-impl From<Trouble> for Seen {
-    fn from(trouble: Trouble) -> Seen {
+impl From<Trouble> for ProbeOutcome {
+    fn from(trouble: Trouble) -> ProbeOutcome {
         match trouble {
-            Trouble::Failed(failure) => Seen::Unhealthy(failure),
-            Trouble::Unknown(why) => Seen::Unknown(why),
+            Trouble::Failed(failure) => ProbeOutcome::Unhealthy(failure),
+            Trouble::Unknown(why) => ProbeOutcome::Unknown(why),
         }
     }
 }

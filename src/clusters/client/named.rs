@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_engine::observation::{Failure, Why};
+use defib_engine::observation::{ProbeFailure, UnknownCause};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
@@ -43,7 +43,7 @@ pub async fn dial_first(addresses: &[SocketAddr], until: AwakeInstant) -> Result
     if let [address] = addresses {
         return dial(*address, until).await;
     }
-    let (mut untried, mut attempts, mut last) = (addresses.iter(), JoinSet::new(), Failure::Unreachable.into());
+    let (mut untried, mut attempts, mut last) = (addresses.iter(), JoinSet::new(), ProbeFailure::Unreachable.into());
     loop {
         if let Some(address) = untried.next() {
             attempts.spawn(dial(*address, until));
@@ -77,7 +77,8 @@ impl CachedName {
     /// The addresses of `name`, with port 0. A failed lookup counts as defib's own failure: the clients of the cluster
     /// may use another resolver.
     pub(super) async fn addresses(&self, name: &str, until: AwakeInstant) -> LookupResult {
-        let failed = |why: &dyn Display| Trouble::Unknown(Why::OwnSide(format!("{name} cannot be resolved: {why}")));
+        let failed =
+            |why: &dyn Display| Trouble::Unknown(UnknownCause::LocalError(format!("{name} cannot be resolved: {why}")));
         let Lookups { running, newest } = &mut *self.0.lock().await;
         if let Some((result, _)) = newest.as_ref().filter(|(_, valid_until)| AwakeInstant::now() < *valid_until) {
             return result.clone();

@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 
 use defib_base::awake_time::AwakeInstant;
-use defib_engine::observation::Failure;
+use defib_engine::observation::ProbeFailure;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -70,7 +70,7 @@ impl Kubernetes {
         if answer.status != 200 {
             return Err(answer.into_failure().into());
         }
-        read(&answer.body).ok_or_else(|| Failure::Garbage("no table of nodes".to_owned()).into())
+        read(&answer.body).ok_or_else(|| ProbeFailure::Malformed("no table of nodes".to_owned()).into())
     }
 }
 

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, timeout, timeout_at};
-use defib_engine::observation::{Failure, Stage};
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::Connect;
@@ -46,13 +46,13 @@ pub(crate) async fn taken(
         drop(turn);
         handshake.await
     };
-    let shaken = timeout_at(until, shaken).await.map_err(|_| Failure::Timeout(Stage::Handshake))?;
-    shaken.map_err(|error| failure::trouble_of_io(&error, Stage::Handshake))
+    let shaken = timeout_at(until, shaken).await.map_err(|_| ProbeFailure::Timeout(TimeoutStage::Handshake))?;
+    shaken.map_err(|error| failure::trouble_of_io(&error, TimeoutStage::Handshake))
 }
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::Why;
+    use defib_engine::observation::UnknownCause;
 
     use super::*;
     use crate::client::channel::Held;
@@ -74,6 +74,6 @@ mod tests {
         );
         let asked = ask.await;
         drop(all);
-        assert!(matches!(asked, Err(Trouble::Unknown(Why::OwnSide(_)))), "{asked:?}");
+        assert!(matches!(asked, Err(Trouble::Unknown(UnknownCause::LocalError(_)))), "{asked:?}");
     }
 }

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use defib_engine::action::Action;
-use defib_engine::event::Step;
+use defib_engine::event::StepPermit;
 use defib_engine::observation::NodeName;
 use defib_engine::record::StepId;
 use tokio::sync::watch;
@@ -39,7 +39,7 @@ pub(super) struct Caller {
 
 impl Awaited {
     /// The caller that this step needs. None if the other side finishes without one.
-    pub(super) fn call(&self, step: &Step, address: Option<IpAddr>) -> Option<Caller> {
+    pub(super) fn call(&self, step: &StepPermit, address: Option<IpAddr>) -> Option<Caller> {
         let needed = matches!(step.action(), Action::RestartService { .. } | Action::RestartContainer { .. });
         needed.then(|| {
             let unanswered = Unanswered { action: step.action().clone(), node: step.node().clone(), address };

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use defib_base::private_files;
-use defib_engine::event::Step;
-use defib_engine::observation::Container;
-use defib_engine::record::Outcome;
+use defib_engine::event::StepPermit;
+use defib_engine::observation::PodContainer;
+use defib_engine::record::StepOutcome;
 
 use crate::client::Trouble;
 use crate::client::talos::Talos;
@@ -22,7 +22,7 @@ const LOG_LINES: u16 = 1_000;
 const DEAD_MAX: usize = 4;
 const LAST_LINES: u16 = 200;
 
-pub(super) async fn run(talos: &Talos, step: &Step, folder: &Path) -> Outcome {
+pub(super) async fn run(talos: &Talos, step: &StepPermit, folder: &Path) -> StepOutcome {
     let (services, (containers, last_lines), log) =
         tokio::join!(talos.services(ASK_WITHIN), containers(talos), talos.kubelet_log(LOG_LINES, ASK_WITHIN));
     let mut text = format!("evidence of step {} on {} in {}\n", step.id(), step.node(), step.cluster());
@@ -42,15 +42,15 @@ pub(super) async fn run(talos: &Talos, step: &Step, folder: &Path) -> Outcome {
         private_files::create_dir_all(&folder).and_then(|()| private_files::write_atomic(&file, &text).map(drop))
     };
     match tokio::task::spawn_blocking(write).await {
-        Ok(Ok(())) => Outcome::Done(format!("kept in {}", kept.display())),
-        Ok(Err(error)) => Outcome::Failed(format!("cannot keep {}: {error}", kept.display())),
-        Err(error) => Outcome::Failed(format!("cannot keep {}: {error}", kept.display())),
+        Ok(Ok(())) => StepOutcome::Done(format!("kept in {}", kept.display())),
+        Ok(Err(error)) => StepOutcome::Failed(format!("cannot keep {}: {error}", kept.display())),
+        Err(error) => StepOutcome::Failed(format!("cannot keep {}: {error}", kept.display())),
     }
 }
 
 /// The containers, and the ends of dead containers' logs. A restarted kubelet soon removes both, so defib reads the
 /// logs directly after the list.
-async fn containers(talos: &Talos) -> (Result<Vec<Container>, Trouble>, String) {
+async fn containers(talos: &Talos) -> (Result<Vec<PodContainer>, Trouble>, String) {
     let containers = talos.containers(ASK_WITHIN).await;
     let mut text = String::new();
     for dead in containers.iter().flatten().filter(|container| !container.running).take(DEAD_MAX) {

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use defib_base::awake_time;
-use defib_engine::observation::Failure;
-use defib_engine::record::Outcome;
-use defib_engine::time::Human;
+use defib_engine::observation::ProbeFailure;
+use defib_engine::record::StepOutcome;
+use defib_engine::time::HumanDuration;
 
 use crate::client::Trouble;
 use crate::client::talos::ActError;
@@ -26,7 +26,7 @@ impl Stopped {
     pub(super) fn by(what: &str, trouble: &Trouble) -> Stopped {
         let why = format!("{what}: {trouble}");
         match trouble {
-            Trouble::Failed(Failure::Timeout(_) | Failure::Reset) => Stopped::Unanswered(why),
+            Trouble::Failed(ProbeFailure::Timeout(_) | ProbeFailure::Reset) => Stopped::Unanswered(why),
             _ => Stopped::Ended(why),
         }
     }
@@ -42,12 +42,12 @@ impl From<ActError> for Stopped {
     }
 }
 
-impl From<Stopped> for Outcome {
-    fn from(stopped: Stopped) -> Outcome {
+impl From<Stopped> for StepOutcome {
+    fn from(stopped: Stopped) -> StepOutcome {
         match stopped {
-            Stopped::Ended(why) => Outcome::Failed(why),
-            Stopped::Refused(why) => Outcome::Refused(why),
-            Stopped::Unanswered(why) => Outcome::Unknown(why),
+            Stopped::Ended(why) => StepOutcome::Failed(why),
+            Stopped::Refused(why) => StepOutcome::Refused(why),
+            Stopped::Unanswered(why) => StepOutcome::Unknown(why),
         }
     }
 }
@@ -56,17 +56,17 @@ impl From<Stopped> for Outcome {
 pub(super) async fn of_parts(
     deadline: Duration,
     parts: impl AsyncFnOnce(&mut Vec<String>) -> Result<(), Stopped>,
-) -> Outcome {
+) -> StepOutcome {
     let mut done = Vec::new();
     let ended = awake_time::timeout(deadline, parts(&mut done)).await;
     let so_far = if done.is_empty() { "nothing was changed".to_owned() } else { done.join(", ") };
     match ended {
-        Ok(Ok(())) => Outcome::Done(so_far),
+        Ok(Ok(())) => StepOutcome::Done(so_far),
         // If an earlier part was done, the outcome must not say that nothing was done.
-        Ok(Err(Stopped::Refused(why))) if done.is_empty() => Outcome::Refused(why),
-        Ok(Err(Stopped::Ended(why) | Stopped::Refused(why))) => Outcome::Failed(format!("{why}; so far: {so_far}")),
-        Ok(Err(Stopped::Unanswered(why))) => Outcome::Unknown(format!("{why}; so far: {so_far}")),
-        Err(_) => Outcome::Unknown(format!("not done within {}; so far: {so_far}", Human(deadline))),
+        Ok(Err(Stopped::Refused(why))) if done.is_empty() => StepOutcome::Refused(why),
+        Ok(Err(Stopped::Ended(why) | Stopped::Refused(why))) => StepOutcome::Failed(format!("{why}; so far: {so_far}")),
+        Ok(Err(Stopped::Unanswered(why))) => StepOutcome::Unknown(format!("{why}; so far: {so_far}")),
+        Err(_) => StepOutcome::Unknown(format!("not done within {}; so far: {so_far}", HumanDuration(deadline))),
     }
 }
 
@@ -76,9 +76,9 @@ mod tests {
 
     #[test]
     fn a_call_that_may_have_worked_is_unknown() {
-        let timeout = Trouble::Failed(Failure::Timeout(defib_engine::observation::Stage::Response));
+        let timeout = Trouble::Failed(ProbeFailure::Timeout(defib_engine::observation::TimeoutStage::Response));
         assert!(matches!(Stopped::by("compaction by cp1", &timeout), Stopped::Unanswered(_)));
-        assert!(matches!(Stopped::by("compaction by cp1", &Trouble::Failed(Failure::Refused)), Stopped::Ended(_)));
+        assert!(matches!(Stopped::by("compaction by cp1", &Trouble::Failed(ProbeFailure::Refused)), Stopped::Ended(_)));
     }
 
     #[tokio::test]
@@ -88,15 +88,15 @@ mod tests {
             done.push("one".to_owned());
             Err(Stopped::Ended("two failed".to_owned()))
         };
-        assert_eq!(of_parts(deadline, fails).await, Outcome::Failed("two failed; so far: one".to_owned()));
+        assert_eq!(of_parts(deadline, fails).await, StepOutcome::Failed("two failed; so far: one".to_owned()));
         let unheard = async |_: &mut Vec<String>| Err(Stopped::Unanswered("silence".to_owned()));
-        let told = Outcome::Unknown("silence; so far: nothing was changed".to_owned());
+        let told = StepOutcome::Unknown("silence; so far: nothing was changed".to_owned());
         assert_eq!(of_parts(deadline, unheard).await, told);
         let hangs = async |done: &mut Vec<String>| {
             done.push("one".to_owned());
             std::future::pending().await
         };
-        let told = Outcome::Unknown("not done within 10ms; so far: one".to_owned());
+        let told = StepOutcome::Unknown("not done within 10ms; so far: one".to_owned());
         assert_eq!(of_parts(Duration::from_millis(10), hangs).await, told);
     }
 }

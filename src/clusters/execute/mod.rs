@@ -1,6 +1,7 @@
-//! Carries out the actions that the engine permits. Each action has a file and a deadline, and ends in one [`Outcome`].
+//! Carries out the actions that the engine permits. Each action has a file and a deadline, and ends in one
+//! [`StepOutcome`].
 //!
-//! A [`Step`] is the permission. A step that comes too late is not started. When no answer came, the outcome is
+//! A [`StepPermit`] is the permission. A step that comes too late is not started. When no answer came, the outcome is
 //! *unknown*, because the other side may have acted; defib does not try again. Not here: every decision.
 
 mod awaited;
@@ -19,8 +20,8 @@ use std::sync::Arc;
 
 use defib_base::clock::Clock;
 use defib_engine::action::Action;
-use defib_engine::event::{Event, Step};
-use defib_engine::record::Outcome;
+use defib_engine::event::{EngineEvent, StepPermit};
+use defib_engine::record::StepOutcome;
 use tokio::sync::mpsc;
 
 pub use self::awaited::{Awaited, Unanswered};
@@ -34,14 +35,14 @@ pub struct Executor {
     clock: Clock,
     /// The folder for evidence: one file a step.
     evidence: PathBuf,
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<EngineEvent>,
     awaited: Awaited,
 }
 
 impl Executor {
     /// Acts through these clients, and reports the end of each step as an event.
     #[must_use]
-    pub fn new(clients: Arc<Clients>, clock: Clock, evidence: PathBuf, events: mpsc::Sender<Event>) -> Executor {
+    pub fn new(clients: Arc<Clients>, clock: Clock, evidence: PathBuf, events: mpsc::Sender<EngineEvent>) -> Executor {
         Executor { clients, clock, evidence, events, awaited: Awaited::default() }
     }
 
@@ -58,12 +59,12 @@ impl Executor {
     }
 
     /// Starts a step and returns at once.
-    pub fn start(&self, step: Step) {
+    pub fn start(&self, step: StepPermit) {
         let this = self.clone();
         let caller = self.awaited.call(&step, self.clients.address(step.cluster(), step.node()));
         tokio::spawn(async move {
             let outcome = this.carry_out(&step).await;
-            let ended = Event::Ended { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
+            let ended = EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
             if this.events.send(ended).await.is_err() {
                 tracing::debug!(step = %step.id(), "the loop ended before the step did");
             }
@@ -71,21 +72,21 @@ impl Executor {
         });
     }
 
-    async fn carry_out(&self, step: &Step) -> Outcome {
+    async fn carry_out(&self, step: &StepPermit) -> StepOutcome {
         self.attempt(step).await.unwrap_or_else(|not_started| not_started)
     }
 
     /// How the step ended. An error if it was not started.
-    async fn attempt(&self, step: &Step) -> Result<Outcome, Outcome> {
+    async fn attempt(&self, step: &StepPermit) -> Result<StepOutcome, StepOutcome> {
         let late = self.clock.tick() >= step.start_before();
         let send_before = self.clock.to_instant(step.start_before());
         let talos = || {
             let talos = self.clients.talos(step.cluster(), step.node());
-            talos.ok_or_else(|| Outcome::Failed(format!("no Talos API is configured for {}", step.node())))
+            talos.ok_or_else(|| StepOutcome::Failed(format!("no Talos API is configured for {}", step.node())))
         };
         Ok(match step.action() {
-            _ if late => return Err(Outcome::Withdrawn("it came too late to be started".to_owned())),
-            Action::Vm { deed, at, deadline } => {
+            _ if late => return Err(StepOutcome::Withdrawn("it came too late to be started".to_owned())),
+            Action::Vm { operation: deed, location: at, deadline } => {
                 let known = self.clients.vm(step.cluster(), step.node()).zip(at.as_ref());
                 let Some((machine, at)) = known else { return Err(no_hypervisor(step)) };
                 machine.order(Order { deed: *deed, at, send_before, deadline: *deadline }).await
@@ -95,7 +96,7 @@ impl Executor {
                 reclaim_space::run(&members, step, &self.evidence, *deadline).await
             }
             Action::MoveLeader { to, deadline } => {
-                let to = to.as_ref().ok_or_else(|| Outcome::Failed("nobody was chosen to lead".to_owned()))?;
+                let to = to.as_ref().ok_or_else(|| StepOutcome::Failed("nobody was chosen to lead".to_owned()))?;
                 move_leader::run(&self.clients.members(step.cluster()), step.node(), to, *deadline).await
             }
             Action::ReplaceMember { deadline } => {
@@ -121,7 +122,7 @@ impl Executor {
 pub const EVIDENCE: &str = "evidence";
 
 /// The path of a file that a step saves.
-fn kept(folder: &Path, step: &Step, end: &str) -> PathBuf {
+fn kept(folder: &Path, step: &StepPermit, end: &str) -> PathBuf {
     folder.join(format!("{}.{end}", stem(&step.id().0)))
 }
 
@@ -132,6 +133,6 @@ pub fn stem(step: &str) -> String {
 }
 
 /// There is no hypervisor to ask.
-fn no_hypervisor(step: &Step) -> Outcome {
-    Outcome::Failed(format!("{}: defib knows no virtual machine of {}", step.action(), step.node()))
+fn no_hypervisor(step: &StepPermit) -> StepOutcome {
+    StepOutcome::Failed(format!("{}: defib knows no virtual machine of {}", step.action(), step.node()))
 }

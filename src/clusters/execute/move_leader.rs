@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use defib_base::awake_time::{self, AwakeInstant};
 use defib_engine::observation::EtcdStatus;
-use defib_engine::record::Outcome;
-use defib_engine::time::Human;
+use defib_engine::record::StepOutcome;
+use defib_engine::time::HumanDuration;
 
 use super::ending::Stopped;
 use crate::client::Trouble;
@@ -18,29 +18,30 @@ use crate::client::etcd::Member;
 /// The deadline of a status request.
 const ASK_WITHIN: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(members: &[(String, Arc<Member>)], from: &str, to: &str, deadline: Duration) -> Outcome {
+pub(super) async fn run(members: &[(String, Arc<Member>)], from: &str, to: &str, deadline: Duration) -> StepOutcome {
     let until = AwakeInstant::now() + deadline;
     let member = |name: &str| {
         let found = members.iter().find(|(own, _)| own == name).map(|(_, member)| member);
-        found
-            .ok_or_else(|| Outcome::Failed(format!("no etcd is configured for {name}: the cluster needs the key etcd")))
+        found.ok_or_else(|| {
+            StepOutcome::Failed(format!("no etcd is configured for {name}: the cluster needs the key etcd"))
+        })
     };
-    let moved = async || -> Result<Outcome, Outcome> {
+    let moved = async || -> Result<StepOutcome, StepOutcome> {
         let (leader, heir) = (member(from)?, member(to)?);
         let ask = async |name: &str, member: &Member| {
             let status = member.status(ASK_WITHIN).await;
-            status.map_err(|trouble| Outcome::Failed(format!("{name} does not answer: {trouble}")))
+            status.map_err(|trouble| StepOutcome::Failed(format!("{name} does not answer: {trouble}")))
         };
         let (own, other) = (ask(from, leader).await?, ask(to, heir).await?);
-        may(from, &own, to, &other).map_err(Outcome::Failed)?;
+        may(from, &own, to, &other).map_err(StepOutcome::Failed)?;
         Ok(match leader.move_leader(other.member_id, until).await {
-            Ok(()) => Outcome::Done(format!("{to} leads")),
+            Ok(()) => StepOutcome::Done(format!("{to} leads")),
             Err(trouble) => ended(from, to, &trouble),
         })
     };
     match awake_time::timeout(deadline, moved()).await {
         Ok(ended) => ended.unwrap_or_else(|not_begun| not_begun),
-        Err(_) => Outcome::Unknown(format!("not done within {}", Human(deadline))),
+        Err(_) => StepOutcome::Unknown(format!("not done within {}", HumanDuration(deadline))),
     }
 }
 
@@ -55,13 +56,13 @@ fn may(from: &str, own: &EtcdStatus, to: &str, other: &EtcdStatus) -> Result<(),
     Ok(())
 }
 
-fn ended(from: &str, to: &str, trouble: &Trouble) -> Outcome {
+fn ended(from: &str, to: &str, trouble: &Trouble) -> StepOutcome {
     Stopped::by(&format!("{from} hands over to {to}"), trouble).into()
 }
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::{Failure, Stage};
+    use defib_engine::observation::{ProbeFailure, TimeoutStage};
 
     use super::*;
 
@@ -84,8 +85,8 @@ mod tests {
 
     #[test]
     fn a_call_that_may_have_worked_is_unknown() {
-        let late = Trouble::Failed(Failure::Timeout(Stage::Response));
-        assert!(matches!(ended("cp1", "cp2", &late), Outcome::Unknown(_)));
-        assert!(matches!(ended("cp1", "cp2", &Trouble::Failed(Failure::Refused)), Outcome::Failed(_)));
+        let late = Trouble::Failed(ProbeFailure::Timeout(TimeoutStage::Response));
+        assert!(matches!(ended("cp1", "cp2", &late), StepOutcome::Unknown(_)));
+        assert!(matches!(ended("cp1", "cp2", &Trouble::Failed(ProbeFailure::Refused)), StepOutcome::Failed(_)));
     }
 }

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
 use defib_base::private_files;
-use defib_engine::event::Step;
+use defib_engine::event::StepPermit;
 use defib_engine::observation::EtcdStatus;
-use defib_engine::record::Outcome;
+use defib_engine::record::StepOutcome;
 
 use super::ending::{self, Stopped};
 use crate::client::etcd::Member;
@@ -31,14 +31,14 @@ const MIB: u64 = 1024 * 1024;
 
 type Named = (String, Arc<Member>);
 
-pub(super) async fn run(members: &[Named], step: &Step, folder: &Path, deadline: Duration) -> Outcome {
+pub(super) async fn run(members: &[Named], step: &StepPermit, folder: &Path, deadline: Duration) -> StepOutcome {
     let until = AwakeInstant::now() + deadline;
     ending::of_parts(deadline, async |done| reclaim(members, step, folder, until, done).await).await
 }
 
 async fn reclaim(
     members: &[Named],
-    step: &Step,
+    step: &StepPermit,
     folder: &Path,
     until: AwakeInstant,
     done: &mut Vec<String>,

@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
 use defib_base::private_files;
-use defib_engine::event::Step;
+use defib_engine::event::StepPermit;
 use defib_engine::observation::EtcdStatus;
-use defib_engine::record::Outcome;
+use defib_engine::record::StepOutcome;
 
 use super::ending::{self, Stopped};
 use crate::client::etcd::{Member, StoreHash};
@@ -56,7 +56,13 @@ struct Known {
     gone: Vec<u64>,
 }
 
-pub(super) async fn run(members: &[Named], talos: &Talos, step: &Step, folder: &Path, deadline: Duration) -> Outcome {
+pub(super) async fn run(
+    members: &[Named],
+    talos: &Talos,
+    step: &StepPermit,
+    folder: &Path,
+    deadline: Duration,
+) -> StepOutcome {
     let until = AwakeInstant::now() + deadline;
     ending::of_parts(deadline, async |done| replace(members, talos, step, folder, until, done).await).await
 }
@@ -64,7 +70,7 @@ pub(super) async fn run(members: &[Named], talos: &Talos, step: &Step, folder: &
 async fn replace(
     members: &[Named],
     talos: &Talos,
-    step: &Step,
+    step: &StepPermit,
     folder: &Path,
     until: AwakeInstant,
     done: &mut Vec<String>,
@@ -138,7 +144,7 @@ async fn look(members: &[Named], patient: &str) -> Result<Known, String> {
 /// The members that the alarm CORRUPT names and no member lists.
 fn gone(heard: &[Word<'_>]) -> Vec<u64> {
     let listed = |id: u64| heard.iter().any(|(.., list)| list.iter().any(|(other, _)| *other == id));
-    let told = heard.iter().flat_map(|(_, status, _)| status.corrupt()).flatten();
+    let told = heard.iter().flat_map(|(_, status, _)| status.corrupt_members()).flatten();
     told.filter(|id| !listed(*id)).collect::<BTreeSet<u64>>().into_iter().collect()
 }
 
@@ -168,7 +174,7 @@ fn judged(heard: &[Word<'_>], own: Option<u64>) -> Result<Option<u64>, String> {
             if own != Some(*id) {
                 return Err(format!("its peers list member {id:x}, and it does not answer as that"));
             }
-            let mut alarms = heard.iter().flat_map(|(_, status, _)| status.corrupt()).peekable();
+            let mut alarms = heard.iter().flat_map(|(_, status, _)| status.corrupt_members()).peekable();
             if alarms.peek().is_none() || !alarms.all(|named| named == Some(*id)) {
                 return Err(format!("the alarm CORRUPT does not name member {id:x} alone"));
             }

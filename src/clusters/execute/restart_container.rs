@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use defib_engine::action::RestartableContainer;
-use defib_engine::record::Outcome;
+use defib_engine::record::StepOutcome;
 
 use super::ending::Stopped;
 use crate::client::talos::Talos;
@@ -19,17 +19,17 @@ pub(super) async fn run(
     container: RestartableContainer,
     send_before: Instant,
     deadline: Duration,
-) -> Outcome {
+) -> StepOutcome {
     let listed = match talos.containers(ASK_WITHIN).await {
         Ok(listed) => listed,
-        Err(trouble) => return Outcome::Failed(format!("which container runs is not known: {trouble}")),
+        Err(trouble) => return StepOutcome::Failed(format!("which container runs is not known: {trouble}")),
     };
     let running = listed.iter().find(|one| one.running && one.name == container.name());
     let Some(running) = running else {
-        return Outcome::Failed(format!("no container {} runs", container.name()));
+        return StepOutcome::Failed(format!("no container {} runs", container.name()));
     };
     match talos.restart_container(running, send_before.into(), deadline).await {
-        Ok(()) => Outcome::Done(format!("Talos stopped {} {}", container.name(), running.id)),
+        Ok(()) => StepOutcome::Done(format!("Talos stopped {} {}", container.name(), running.id)),
         Err(error) => Stopped::from(error).into(),
     }
 }

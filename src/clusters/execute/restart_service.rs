@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use defib_engine::action::RestartableService;
-use defib_engine::record::Outcome;
+use defib_engine::record::StepOutcome;
 
 use super::ending::Stopped;
 use crate::client::talos::Talos;
@@ -13,10 +13,10 @@ pub(super) async fn run(
     service: RestartableService,
     send_before: Instant,
     deadline: Duration,
-) -> Outcome {
+) -> StepOutcome {
     match talos.restart_service(service.id(), send_before.into(), deadline).await {
-        Ok(said) if said.is_empty() => Outcome::Done("Talos accepted it".to_owned()),
-        Ok(said) => Outcome::Done(format!("Talos said {said:?}")),
+        Ok(said) if said.is_empty() => StepOutcome::Done("Talos accepted it".to_owned()),
+        Ok(said) => StepOutcome::Done(format!("Talos said {said:?}")),
         Err(error) => Stopped::from(error).into(),
     }
 }

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
 use defib_config as config;
-use defib_engine::action::{VmAt, VmDeed};
-use defib_engine::observation::{Facts, HypervisorHost, ProbeKind, Seen, VirtualMachine, WorkerVm};
-use defib_engine::record::Outcome;
+use defib_engine::action::{VmLocation, VmOperation};
+use defib_engine::observation::{HypervisorHost, ProbeData, ProbeKind, ProbeOutcome, VirtualMachine, WorkerVm};
+use defib_engine::record::StepOutcome;
 
 use crate::client::Trouble;
 use crate::client::etcd::Member;
@@ -54,7 +54,7 @@ pub trait Machine: Debug + Send + Sync {
     fn look_at_host(&self, closely: bool, until: AwakeInstant) -> Answer<'_, Result<HypervisorHost, Trouble>>;
 
     /// Sends an order at most once. If no answer comes, the outcome is unknown.
-    fn order<'a>(&'a self, order: Order<'a>) -> Answer<'a, Outcome>;
+    fn order<'a>(&'a self, order: Order<'a>) -> Answer<'a, StepOutcome>;
 }
 
 /// How a driver finds the machine of a node.
@@ -76,9 +76,9 @@ pub struct Node {
 #[derive(Clone, Copy, Debug)]
 pub struct Order<'a> {
     /// What to do.
-    pub deed: VmDeed,
+    pub deed: VmOperation,
     /// The machine and its host at the time of the decision. One that has moved since is not changed.
-    pub at: &'a VmAt,
+    pub at: &'a VmLocation,
     /// The order must not be sent later.
     pub send_before: std::time::Instant,
     /// How long each request may take.
@@ -92,13 +92,13 @@ pub fn driver(configured: &config::Hypervisor) -> Arc<dyn Driver> {
 }
 
 /// Answers one of the hypervisor's kinds of probe.
-pub async fn poll(machine: &dyn Machine, kind: ProbeKind, closely: bool, deadline: Duration) -> Seen {
+pub async fn poll(machine: &dyn Machine, kind: ProbeKind, closely: bool, deadline: Duration) -> ProbeOutcome {
     let until = AwakeInstant::now() + deadline;
     let answer = match kind {
         ProbeKind::HypervisorHost => {
-            machine.look_at_host(closely, until).await.map(Box::new).map(Facts::HypervisorHost)
+            machine.look_at_host(closely, until).await.map(Box::new).map(ProbeData::HypervisorHost)
         }
-        _ => machine.look(closely, until).await.map(Box::new).map(Facts::HypervisorVm),
+        _ => machine.look(closely, until).await.map(Box::new).map(ProbeData::HypervisorVm),
     };
-    answer.map_or_else(Seen::from, Seen::Healthy)
+    answer.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }

@@ -8,7 +8,7 @@ use defib_base::listener::bind_with_retry;
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::{Cluster, Node};
 use defib_engine::observation::NodeName;
-use defib_engine::route::Route;
+use defib_engine::route::ApiRoute;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
@@ -106,7 +106,7 @@ impl Line {
     }
 
     /// The API servers that are ready, then those that failed one probe, then all others.
-    fn candidates(&self, route: &Route) -> Vec<Candidate> {
+    fn candidates(&self, route: &ApiRoute) -> Vec<Candidate> {
         let rank = |name: &NodeName| route.ready.iter().chain(&route.suspect).position(|other| other == name);
         let mut candidates: Vec<_> = self.servers.iter().enumerate().collect();
         candidates.sort_by_key(|(number, server)| (rank(&server.node).unwrap_or(usize::MAX), *number));
@@ -115,7 +115,7 @@ impl Line {
 }
 
 /// Accepts connections until the program ends.
-pub(super) async fn serve(line: Arc<Line>, mut routes: watch::Receiver<Route>) {
+pub(super) async fn serve(line: Arc<Line>, mut routes: watch::Receiver<ApiRoute>) {
     let (connections, mut ends) = (routes.clone(), routes.clone());
     tokio::select! {
         () = ended(&mut ends) => {}
@@ -125,7 +125,7 @@ pub(super) async fn serve(line: Arc<Line>, mut routes: watch::Receiver<Route>) {
     ended(&mut routes).await;
 }
 
-async fn accept(line: &Arc<Line>, routes: &watch::Receiver<Route>) {
+async fn accept(line: &Arc<Line>, routes: &watch::Receiver<ApiRoute>) {
     let listener = listen(line).await;
     let places = Arc::new(Semaphore::new(line.connections));
     loop {
@@ -171,7 +171,7 @@ async fn listen(line: &Line) -> TcpListener {
 }
 
 /// Forwards one connection, from its first bytes to its end.
-async fn carry(line: &Line, mut client: TcpStream, mut routes: watch::Receiver<Route>) {
+async fn carry(line: &Line, mut client: TcpStream, mut routes: watch::Receiver<ApiRoute>) {
     if !matches!(timeout(line.greets_within, client.peek(&mut [0])).await, Ok(Ok(1..))) {
         line.figures.ended("silent");
         return reset(&client);
@@ -212,9 +212,9 @@ async fn carry(line: &Line, mut client: TcpStream, mut routes: watch::Receiver<R
 
 /// Waits until the API server is dead for its clients: the node has been given up while another is ready, for
 /// [`GONE_AFTER`], or for [`DEAD_AFTER`] without any data from it. Also returns when the program ends.
-async fn given_up(routes: &mut watch::Receiver<Route>, node: &str, heard: &Heard) {
+async fn given_up(routes: &mut watch::Receiver<ApiRoute>, node: &str, heard: &Heard) {
     let gone =
-        |route: &Route| !route.ready.is_empty() && !route.ready.iter().chain(&route.suspect).any(|one| one == node);
+        |route: &ApiRoute| !route.ready.is_empty() && !route.ready.iter().chain(&route.suspect).any(|one| one == node);
     // An error means that the program ends.
     while routes.wait_for(gone).await.is_ok() {
         let since = Instant::now();
@@ -271,7 +271,7 @@ mod tests {
             troubles: Tally::new("prod"),
             greets_within,
         });
-        let (_leads, routes) = watch::channel(Route::default());
+        let (_leads, routes) = watch::channel(ApiRoute::default());
         let mut clients = Vec::new();
         for greeting in [&b""[..], b"hello"] {
             let mut client = TcpStream::connect(line.listen).await.unwrap();

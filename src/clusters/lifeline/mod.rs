@@ -4,10 +4,10 @@
 //! Bytes are forwarded unchanged. TLS is between the client and the API server: this code cannot read it, and neither
 //! needs nor adds credentials. It promises:
 //!
-//! - A new connection goes to the first API server of the [`Route`] that accepts it. If one is slow to answer, others
-//!   are tried at the same time. API servers that are not ready are tried last: a running one can best say itself what
-//!   is wrong. If none accepts within [`dial::WITHIN`], the connection is reset, and `kubectl get` tries again by
-//!   itself.
+//! - A new connection goes to the first API server of the [`ApiRoute`] that accepts it. If one is slow to answer,
+//!   others are tried at the same time. API servers that are not ready are tried last: a running one can best say
+//!   itself what is wrong. If none accepts within [`dial::WITHIN`], the connection is reset, and `kubectl get` tries
+//!   again by itself.
 //! - The client must send its first bytes within ten seconds. Otherwise the connection ends before any API server sees
 //!   it.
 //! - A connection is cut only if its API server has been given up while another is ready. This takes ten seconds if the
@@ -18,7 +18,7 @@
 //!   more is reset). Each direction uses [`relay::CHUNK`] of memory while it has bytes to forward, and none otherwise.
 //! - Before the first probe it uses the route of the process before.
 //!
-//! [`kubeconfig`] writes the file for people. Left out: the choice of the route (the engine's [`Route`]).
+//! [`kubeconfig`] writes the file for people. Left out: the choice of the route (the engine's [`ApiRoute`]).
 
 mod dial;
 mod figures;
@@ -36,7 +36,7 @@ use std::time::Duration;
 
 use defib_config::Cluster;
 use defib_engine::observation::ClusterId;
-use defib_engine::route::Route;
+use defib_engine::route::ApiRoute;
 use tokio::sync::watch;
 
 pub use figures::describe_metrics;
@@ -65,7 +65,7 @@ struct Parts {
 #[derive(Clone, Debug)]
 struct Running<Settings> {
     settings: Settings,
-    routes: watch::Sender<Route>,
+    routes: watch::Sender<ApiRoute>,
     /// Closed when the task has ended.
     runs: watch::Receiver<()>,
 }
@@ -73,7 +73,7 @@ struct Running<Settings> {
 /// A task that is not started yet.
 struct Task<Settings> {
     settings: Settings,
-    routes: watch::Receiver<Route>,
+    routes: watch::Receiver<ApiRoute>,
     runs: watch::Sender<()>,
 }
 
@@ -86,7 +86,7 @@ struct Change {
 }
 
 impl Parts {
-    fn routes(&self) -> impl Iterator<Item = &watch::Sender<Route>> {
+    fn routes(&self) -> impl Iterator<Item = &watch::Sender<ApiRoute>> {
         self.line.iter().map(|line| &line.routes).chain(self.keeper.iter().map(|keeper| &keeper.routes))
     }
 
@@ -99,7 +99,7 @@ impl Parts {
 fn kept<Settings: Clone + PartialEq>(
     old: Option<&Running<Settings>>,
     settings: Settings,
-    route: &Route,
+    route: &ApiRoute,
     tasks: &mut Vec<Task<Settings>>,
 ) -> Running<Settings> {
     old.filter(|old| old.settings == settings).cloned().unwrap_or_else(|| {
@@ -115,7 +115,7 @@ impl Lifelines {
     ///
     /// # Errors
     /// The system cannot start a thread or an event loop.
-    pub fn start(clusters: &[Cluster], saved: &BTreeMap<ClusterId, Route>) -> std::io::Result<Lifelines> {
+    pub fn start(clusters: &[Cluster], saved: &BTreeMap<ClusterId, ApiRoute>) -> std::io::Result<Lifelines> {
         Lifelines::default().settled(clusters, saved)
     }
 
@@ -124,7 +124,7 @@ impl Lifelines {
     ///
     /// # Errors
     /// As [`Lifelines::start`].
-    pub fn settled(&self, clusters: &[Cluster], saved: &BTreeMap<ClusterId, Route>) -> std::io::Result<Lifelines> {
+    pub fn settled(&self, clusters: &[Cluster], saved: &BTreeMap<ClusterId, ApiRoute>) -> std::io::Result<Lifelines> {
         let (mut lifelines, mut change, none) = (Lifelines::default(), Change::default(), Parts::default());
         for cluster in clusters.iter().filter(|cluster| cluster.lifeline.is_some()) {
             let old = self.lines.get(&cluster.name).unwrap_or(&none);
@@ -148,7 +148,7 @@ impl Lifelines {
     }
 
     /// Sends a cluster's clients this way from now on.
-    pub fn lead(&self, cluster: &str, route: Route) {
+    pub fn lead(&self, cluster: &str, route: ApiRoute) {
         for routes in self.lines.get(cluster).into_iter().flat_map(Parts::routes) {
             routes.send_replace(route.clone());
         }

@@ -35,7 +35,7 @@ struct Scene {
 }
 
 impl Scene {
-    async fn new(nodes: usize, connections: usize, route: Route) -> Scene {
+    async fn new(nodes: usize, connections: usize, route: ApiRoute) -> Scene {
         static LAST: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(1);
         let number = LAST.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let addresses: Vec<[u8; 4]> =
@@ -65,7 +65,7 @@ impl Scene {
             arm_unproven: Vec::new(),
             snapshots: None,
             maintenance: Vec::new(),
-            thresholds: defib_engine::threshold::Thresholds::default(),
+            thresholds: defib_engine::threshold::ThresholdOverrides::default(),
             lifeline: Some(Lifeline { listen: Some(address), connections, kubeconfig: None }),
             logs: None,
             cluster_api: None,
@@ -121,9 +121,9 @@ impl Scene {
     }
 }
 
-fn route(ready: &[&str], suspect: &[&str]) -> Route {
+fn route(ready: &[&str], suspect: &[&str]) -> ApiRoute {
     let names = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-    Route { ready: names(ready), suspect: names(suspect), ..Route::default() }
+    ApiRoute { ready: names(ready), suspect: names(suspect), ..ApiRoute::default() }
 }
 
 /// The result of reading: `Ok` with everything up to the end, or the kind of error.
@@ -285,7 +285,7 @@ async fn a_connection_is_cut_only_when_its_server_was_given_up_while_another_is_
 async fn before_the_first_look_it_leads_where_it_led_or_to_anybody() {
     let scene = Scene::new(3, 8, route(&["n3"], &[])).await;
     drop(scene.pair(3).await);
-    let mut scene = Scene::new(3, 8, Route::default()).await;
+    let mut scene = Scene::new(3, 8, ApiRoute::default()).await;
     scene.dies(1);
     let (mut client, mut server) = scene.pair(2).await;
     speaks(&mut client, &mut server).await;
@@ -349,8 +349,8 @@ async fn a_reload_cuts_connections_only_if_the_listener_or_the_nodes_change() {
 #[tokio::test]
 async fn a_new_listener_begins_after_the_end_of_the_old_one() {
     let (runs, old) = watch::channel(());
-    let (routes, new) = (watch::channel(Route::default()), watch::channel(()));
-    let mut scene = Scene::new(1, 8, Route::default()).await;
+    let (routes, new) = (watch::channel(ApiRoute::default()), watch::channel(()));
+    let mut scene = Scene::new(1, 8, ApiRoute::default()).await;
     let address = scene.nodes[0].as_ref().unwrap().local_addr().unwrap();
     scene.dies(1);
     scene.cluster.lifeline.as_mut().unwrap().listen = Some(address);

@@ -16,7 +16,7 @@ use defib_base::clock::Clock;
 use defib_base::private_files;
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::Logs;
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -109,12 +109,12 @@ struct Account {
 #[derive(Debug, Default)]
 struct Used {
     bytes: u64,
-    at: Tick,
+    at: MonotonicTime,
 }
 
 impl Used {
     /// Adds bytes. Returns how long it takes until the sender is within its allowance again.
-    fn add(&mut self, bytes: u64, allowance: Allowance, now: Tick) -> Duration {
+    fn add(&mut self, bytes: u64, allowance: Allowance, now: MonotonicTime) -> Duration {
         let earned = now.0.saturating_sub(self.at.0).saturating_mul(allowance.bytes_per_s) / 1_000;
         (self.bytes, self.at) = (self.bytes.saturating_sub(earned).saturating_add(bytes), now);
         let over = self.bytes.saturating_sub(allowance.bytes_at_once);
@@ -208,7 +208,7 @@ impl Receiver {
     /// senders ends the oldest of the lowest priority, or is closed if no priority is lower than its own.
     async fn connections(self: &Arc<Self>, listener: TcpListener) -> Infallible {
         let (mut tasks, mut open) = (JoinSet::new(), Vec::<(IpAddr, AbortHandle)>::new());
-        let mut warned_at: Option<Tick> = None;
+        let mut warned_at: Option<MonotonicTime> = None;
         loop {
             let Ok((stream, from)) = listener.accept().await else {
                 sleep(AGAIN_AFTER).await;

@@ -117,7 +117,10 @@ impl Stage {
     }
 
     fn complaint(&self) -> Option<String> {
-        subsystem_health::failures_for("prod").broken.into_iter().find(|net| net.contains(&format!("{} ", self.listen)))
+        subsystem_health::failures_for("prod")
+            .problems
+            .into_iter()
+            .find(|net| net.contains(&format!("{} ", self.listen)))
     }
 }
 

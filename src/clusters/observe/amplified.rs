@@ -94,17 +94,21 @@ async fn the_asker_with_little_memory() {
     let observer = Arc::new(Observer::new(&[cluster], &[], Clock::start()));
     for _ in 0..3 {
         let mut probes = tokio::task::JoinSet::new();
-        for (target, path, kind) in observer.wishes().into_iter().filter(|(_, path, _)| *path != Path::Own) {
+        for (target, path, kind) in observer.wishes().into_iter().filter(|(_, path, _)| *path != ProbePath::Local) {
             let observer = Arc::clone(&observer);
-            probes.spawn(async move { (path, kind, observer.probe(&target, kind).await.seen) });
+            probes.spawn(async move { (path, kind, observer.probe(&target, kind).await.outcome) });
         }
         for (_, kind, seen) in probes.join_all().await {
             // The pieces of a log contain no lists: an empty piece is an empty log.
             let is_log = matches!(kind, ProbeKind::TalosKubeletLog | ProbeKind::TalosDmesg);
             // No gRPC request is sent for these: without a lease, no worker is known.
             let is_a_look = matches!(kind, ProbeKind::Certificates | ProbeKind::Workers)
-                || seen == Seen::Unknown(Why::NoCredential);
-            assert!(is_log || is_a_look || seen == Seen::Unhealthy(Failure::TooLarge), "{}: {seen:?}", kind.name());
+                || seen == ProbeOutcome::Unknown(UnknownCause::NoCredential);
+            assert!(
+                is_log || is_a_look || seen == ProbeOutcome::Unhealthy(ProbeFailure::TooLarge),
+                "{}: {seen:?}",
+                kind.name()
+            );
         }
     }
 }

@@ -29,7 +29,7 @@ impl Disks {
         let has_room = self.0.len() < DEVICES_MAX;
         match self.0.iter_mut().find(|(known, _)| known.device == error.device) {
             // A line about a lasting failure is shown rather than a later one that may pass.
-            Some((known, at)) if known.lasts && !error.lasts => *at = at_ms,
+            Some((known, at)) if known.persistent && !error.persistent => *at = at_ms,
             Some(known) => *known = (error, at_ms),
             None if has_room => self.0.push((error, at_ms)),
             None => {}
@@ -45,7 +45,7 @@ impl Disks {
     /// in the future, by the machine's clock, has the age 0.
     #[must_use]
     pub fn finish(self, now_unix_ms: i64) -> Vec<DiskError> {
-        self.0.into_iter().map(|(error, at_ms)| DiskError { ago: ago(at_ms, now_unix_ms), ..error }).collect()
+        self.0.into_iter().map(|(error, at_ms)| DiskError { age: ago(at_ms, now_unix_ms), ..error }).collect()
     }
 }
 
@@ -63,7 +63,7 @@ fn error(line: &str) -> Option<(DiskError, i64)> {
     if spared || device.is_empty() || device.len() > NAME_MAX {
         return None;
     }
-    Some((DiskError { device: detail(device), line: detail(message), ago: Duration::ZERO, lasts }, at_ms))
+    Some((DiskError { device: detail(device), line: detail(message), age: Duration::ZERO, persistent: lasts }, at_ms))
 }
 
 /// The failing device in a kernel message, and whether the failure lasts.
@@ -118,7 +118,7 @@ mod tests {
     fn told(messages: &[&str]) -> Vec<(String, bool)> {
         let line = |message: &&str| format!("kern:     err: [2024-05-13T15:13:11.99476118Z]: {message}\n");
         let lines: Vec<String> = messages.iter().map(line).collect();
-        read(&lines).into_iter().map(|error| (error.device, error.lasts)).collect()
+        read(&lines).into_iter().map(|error| (error.device, error.persistent)).collect()
     }
 
     #[test]
@@ -193,7 +193,7 @@ mod tests {
         let found = read(&lines);
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].line, "XFS (sdb6): Filesystem has been shut down due to log error (0x2).");
-        assert_eq!((found[0].ago.as_secs(), found[0].lasts), (10, true));
+        assert_eq!((found[0].age.as_secs(), found[0].persistent), (10, true));
         let many: Vec<String> = (0..100).map(|n| line("13:11", &format!("I/O error, dev sd{n}, sector 0"))).collect();
         assert_eq!(read(&many).len(), DEVICES_MAX);
     }

@@ -17,7 +17,7 @@ mod report;
 use std::collections::{BTreeMap, VecDeque};
 
 use defib_base::sanitize::replace_backticks;
-use defib_engine::observation::{Container, KernelLog, OomKill, OomReport};
+use defib_engine::observation::{KernelLog, OomKill, OomReport, PodContainer};
 
 use self::report::Report;
 use super::log_time::{ago, at_ms};
@@ -143,11 +143,11 @@ impl Kills {
     /// The kills, the oldest first. Ages count from `now_unix_ms`, milliseconds since 1970. A time in the future, by
     /// the machine's clock, has the age 0.
     #[must_use]
-    pub fn finish(self, pods: &[Container], now_unix_ms: i64) -> KernelLog {
+    pub fn finish(self, pods: &[PodContainer], now_unix_ms: i64) -> KernelLog {
         let kill = |process: &str, kill: Kill| OomKill {
             process: process.to_owned(),
             rss_bytes: kill.rss_bytes,
-            ago: ago(kill.at_ms, now_unix_ms),
+            age: ago(kill.at_ms, now_unix_ms),
             report: kill.report,
         };
         let all = self.by_victim.into_iter().flat_map(|(victim, kills)| {
@@ -156,14 +156,14 @@ impl Kills {
         });
         let (ours, others): (Vec<_>, Vec<_>) = all.partition(|kill| kill.process == APISERVER);
         let mut oom_kills: Vec<OomKill> = newest(ours).chain(newest(others)).collect();
-        oom_kills.sort_by_key(|kill| std::cmp::Reverse(kill.ago));
+        oom_kills.sort_by_key(|kill| std::cmp::Reverse(kill.age));
         KernelLog { oom_kills, ..KernelLog::default() }
     }
 }
 
 impl Victim {
     /// The name of a process, or of a pod, as people know it.
-    fn name(&self, pods: &[Container]) -> String {
+    fn name(&self, pods: &[PodContainer]) -> String {
         let folder = match self {
             Victim::Process(name) => return name.clone(),
             Victim::Cgroup(folder) => folder,
@@ -183,7 +183,7 @@ pub(super) fn reads(line: &str) -> bool {
 }
 
 fn newest(mut kills: Vec<OomKill>) -> impl Iterator<Item = OomKill> {
-    kills.sort_by_key(|kill| (kill.process != ETCD, kill.ago));
+    kills.sort_by_key(|kill| (kill.process != ETCD, kill.age));
     kills.into_iter().take(KILLS_MAX)
 }
 
@@ -232,15 +232,15 @@ mod tests {
     }
 
     fn read(lines: &[&str]) -> Vec<(String, u64, u64)> {
-        let sandbox = |pod: &str, uid: &str| Container {
+        let sandbox = |pod: &str, uid: &str| PodContainer {
             name: pod.to_owned(),
             pod: pod.to_owned(),
             pod_uid: uid.to_owned(),
-            ..Container::default()
+            ..PodContainer::default()
         };
         let pods = [sandbox("kube-system/coredns-7d9c", "9e634178"), sandbox("kube-system/kube-apiserver-cp1", UID)];
         let told = heard(lines.iter().copied()).finish(&pods, NOW).oom_kills;
-        told.into_iter().map(|kill| (kill.process, kill.rss_bytes, kill.ago.as_secs())).collect()
+        told.into_iter().map(|kill| (kill.process, kill.rss_bytes, kill.age.as_secs())).collect()
     }
 
     /// The two lines of Talos 1.12 and 1.13 about one cgroup.

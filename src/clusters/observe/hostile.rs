@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use defib_config::{EtcdMetrics, Node, Ports, Talos as TalosFile};
-use defib_engine::observation::Facts;
+use defib_engine::observation::ProbeData;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -168,7 +168,7 @@ fn cluster(
         arm_unproven: Vec::new(),
         snapshots: None,
         maintenance: Vec::new(),
-        thresholds: defib_engine::threshold::Thresholds::default(),
+        thresholds: defib_engine::threshold::ThresholdOverrides::default(),
         lifeline: None,
         logs: None,
         cluster_api: None,
@@ -221,11 +221,11 @@ async fn every_protocol_ends_in_a_typed_failure_in_time_and_the_neighbour_is_wel
     well.etcd_metrics = Some(EtcdMetrics { tls: false, port: neighbour().await });
     clusters.push(well);
     // With one node and one VIP each kind has one target.
-    let kinds = clusters[0].sources().filter(|spec| spec.path != Path::Own).count();
+    let kinds = clusters[0].sources().filter(|spec| spec.path != ProbePath::Local).count();
     assert!(kinds >= 14, "{kinds}");
     let observer = Arc::new(Observer::new(&clusters, &[], Clock::start()));
 
-    let well = Target::Node("well".to_owned(), "cp1".to_owned());
+    let well = ProbeTarget::Node("well".to_owned(), "cp1".to_owned());
     let mut wrong = Vec::new();
     // The slow ones run at once, the others one after the other, because each needs thirteen handshakes.
     let (slow, swift): (Vec<_>, Vec<_>) =
@@ -234,9 +234,9 @@ async fn every_protocol_ends_in_a_typed_failure_in_time_and_the_neighbour_is_wel
         let mut probes = JoinSet::new();
         for manner in manners {
             let name = format!("{manner:?}");
-            let mine = |target: &Target| target.cluster() == Some(&name);
+            let mine = |target: &ProbeTarget| target.cluster() == Some(&name);
             for (target, path, kind) in observer.wishes() {
-                if mine(&target) && path != Path::Own {
+                if mine(&target) && path != ProbePath::Local {
                     probes.spawn(ask(Arc::clone(&observer), *manner, target, kind));
                 }
             }
@@ -244,7 +244,7 @@ async fn every_protocol_ends_in_a_typed_failure_in_time_and_the_neighbour_is_wel
         assert_eq!(probes.len(), manners.len() * kinds, "every kind of every protocol");
         while !probes.is_empty() {
             let healthy = observer.probe(&well, ProbeKind::EtcdMetrics).await;
-            assert!(matches!(healthy.seen, Seen::Healthy(Facts::EtcdMetrics(_))), "{healthy:?}");
+            assert!(matches!(healthy.outcome, ProbeOutcome::Healthy(ProbeData::EtcdMetrics(_))), "{healthy:?}");
             let next = tokio::time::timeout(Duration::from_millis(100), probes.join_next()).await;
             if let Ok(Some(ended)) = next {
                 wrong.extend(ended.unwrap().err());
@@ -258,20 +258,20 @@ async fn every_protocol_ends_in_a_typed_failure_in_time_and_the_neighbour_is_wel
 }
 
 /// Asks one thing until the server's behaviour shows. Returns the observation if another failure was seen.
-async fn ask(observer: Arc<Observer>, manner: Manner, target: Target, kind: ProbeKind) -> Result<(), String> {
+async fn ask(observer: Arc<Observer>, manner: Manner, target: ProbeTarget, kind: ProbeKind) -> Result<(), String> {
     let mut said = String::new();
     for _ in 0..TRIES {
         // A deadline counts only the time in which defib runs. On a busy machine the real time is longer.
         let began = AwakeInstant::now();
-        let seen = observer.probe(&target, kind).await.seen;
+        let seen = observer.probe(&target, kind).await.outcome;
         let took = began.elapsed();
         said = format!("{manner:?} {}: {seen:?} after {took:?}", kind.name());
         match seen {
             _ if took > kind.deadline() + GRACE + SLACK => break,
             // The server showed its certificate first, whatever it does later.
-            Seen::Healthy(Facts::Certificates(_)) => return Ok(()),
-            Seen::Unhealthy(failure) if manner.shows_as().contains(&failure.name()) => return Ok(()),
-            Seen::Unhealthy(Failure::Timeout(_)) => {}
+            ProbeOutcome::Healthy(ProbeData::Certificates(_)) => return Ok(()),
+            ProbeOutcome::Unhealthy(failure) if manner.shows_as().contains(&failure.name()) => return Ok(()),
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)) => {}
             _ => break,
         }
     }

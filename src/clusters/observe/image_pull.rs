@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{APISERVER, Hindrance, KubeletLog, PodTrouble};
+use defib_engine::observation::{APISERVER, KubeletLog, PodStartFailure, PodStartProblem};
 use serde_json::Value;
 
 use super::log_time::{ago, at_ms};
@@ -27,15 +27,15 @@ struct Pull {
 #[must_use]
 pub fn complete(said: KubeletLog, runtime: &str, now_unix_ms: i64) -> KubeletLog {
     let Some(pull) = runtime.lines().filter_map(|line| read(line, now_unix_ms)).next_back() else { return said };
-    let since = said.trouble.as_ref().is_none_or(|trouble| pull.ago < trouble.ago);
-    let waits = said.back_off.as_ref().is_some_and(|wait| wait.last_said_ago < pull.ago);
-    let of_image = said.trouble.as_ref().is_some_and(|trouble| trouble.what == Hindrance::Image);
+    let since = said.pod_failure.as_ref().is_none_or(|trouble| pull.ago < trouble.age);
+    let waits = said.back_off.as_ref().is_some_and(|wait| wait.last_logged_ago < pull.ago);
+    let of_image = said.pod_failure.as_ref().is_some_and(|trouble| trouble.kind == PodStartProblem::Image);
     match (pull.ended, since) {
         (false, true) if !waits => {
-            let trouble = PodTrouble { what: Hindrance::Pulling, said: pull.image, ago: pull.ago };
-            KubeletLog { trouble: Some(trouble), ..said }
+            let trouble = PodStartFailure { kind: PodStartProblem::Pulling, message: pull.image, age: pull.ago };
+            KubeletLog { pod_failure: Some(trouble), ..said }
         }
-        (true, true) if of_image => KubeletLog { trouble: None, ..said },
+        (true, true) if of_image => KubeletLog { pod_failure: None, ..said },
         _ => said,
     }
 }
@@ -74,24 +74,28 @@ mod tests {
 
     fn failed(ago_s: u64) -> KubeletLog {
         let ago = Duration::from_secs(ago_s);
-        let trouble = PodTrouble { what: Hindrance::Image, said: "Back-off pulling image".to_owned(), ago };
-        KubeletLog { trouble: Some(trouble), ..KubeletLog::default() }
+        let trouble =
+            PodStartFailure { kind: PodStartProblem::Image, message: "Back-off pulling image".to_owned(), age: ago };
+        KubeletLog { pod_failure: Some(trouble), ..KubeletLog::default() }
     }
 
     #[test]
     fn a_pull_that_began_and_did_not_end_is_under_way() {
-        let trouble = complete(KubeletLog::default(), BEGUN, NOW).trouble.unwrap();
+        let trouble = complete(KubeletLog::default(), BEGUN, NOW).pod_failure.unwrap();
         let image = "registry.k8s.io/kube-apiserver:v1.34.2";
-        assert_eq!((trouble.what, trouble.said.as_str(), trouble.ago.as_secs()), (Hindrance::Pulling, image, 59));
+        assert_eq!(
+            (trouble.kind, trouble.message.as_str(), trouble.age.as_secs()),
+            (PodStartProblem::Pulling, image, 59)
+        );
         assert_eq!(complete(KubeletLog::default(), &format!("{BEGUN}\n{ENDED}"), NOW), KubeletLog::default());
         let text = r#"time="2026-04-17T14:52:09.944125027Z" level=info msg="PullImage \"registry.k8s.io/kube-apiserver:v1.34.2\"""#;
-        assert_eq!(complete(KubeletLog::default(), text, NOW).trouble, Some(trouble));
+        assert_eq!(complete(KubeletLog::default(), text, NOW).pod_failure, Some(trouble));
     }
 
     #[test]
     fn what_was_said_last_counts() {
         assert_eq!(complete(failed(10), BEGUN, NOW), failed(10));
-        assert_eq!(complete(failed(600), BEGUN, NOW).trouble.unwrap().what, Hindrance::Pulling);
+        assert_eq!(complete(failed(600), BEGUN, NOW).pod_failure.unwrap().kind, PodStartProblem::Pulling);
         assert_eq!(complete(failed(600), ENDED, NOW), KubeletLog::default());
         assert_eq!(complete(failed(10), ENDED, NOW), failed(10));
     }

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{BackOff, KubeletLog, PodTrouble};
+use defib_engine::observation::{CrashLoopBackOff, KubeletLog, PodStartFailure};
 use serde_json::Value;
 
 use super::log_time::ago;
@@ -33,7 +33,7 @@ const START: &str = "Starting kubelet main sync loop";
 /// `now_unix_ms`, milliseconds since 1970. A time in the future, by the node's clock, has the age 0.
 #[must_use]
 pub fn read(text: &str, now_unix_ms: i64) -> KubeletLog {
-    let (mut wait, mut trouble): (Option<Wait>, Option<(PodTrouble, i64)>) = (None, None);
+    let (mut wait, mut trouble): (Option<Wait>, Option<(PodStartFailure, i64)>) = (None, None);
     for line in text.lines().filter(|line| line.len() <= LINE_BYTES_MAX) {
         let Some(line) = Line::read(line.trim(), now_unix_ms) else { continue };
         if line.says_start {
@@ -42,9 +42,9 @@ pub fn read(text: &str, now_unix_ms: i64) -> KubeletLog {
         match line.of_pod {
             Some(Word::Fails(what, said)) => {
                 // The kubelet logs a problem once in full, and then in short.
-                let known = trouble.take().filter(|(known, _)| known.what == what && known.said.len() > said.len());
-                let said = known.map_or(said, |(known, _)| known.said);
-                trouble = Some((PodTrouble { what, said, ago: Duration::ZERO }, line.at_ms));
+                let known = trouble.take().filter(|(known, _)| known.kind == what && known.message.len() > said.len());
+                let said = known.map_or(said, |(known, _)| known.message);
+                trouble = Some((PodStartFailure { kind: what, message: said, age: Duration::ZERO }, line.at_ms));
             }
             Some(Word::Else) => trouble = None,
             None => {}
@@ -61,13 +61,15 @@ pub fn read(text: &str, now_unix_ms: i64) -> KubeletLog {
     let wait = wait.filter(|wait| told(wait.last_ms));
     let ago = |at_ms: i64| ago(at_ms, now_unix_ms);
     KubeletLog {
-        back_off: wait.map(|wait| BackOff {
+        back_off: wait.map(|wait| CrashLoopBackOff {
             length: wait.length,
-            first_said_ago: ago(wait.first_ms),
-            last_said_ago: ago(wait.last_ms),
+            first_logged_ago: ago(wait.first_ms),
+            last_logged_ago: ago(wait.last_ms),
         }),
-        trouble: trouble.filter(|(_, at)| told(*at)).map(|(trouble, at)| PodTrouble { ago: ago(at), ..trouble }),
-        ended: None,
+        pod_failure: trouble
+            .filter(|(_, at)| told(*at))
+            .map(|(trouble, at)| PodStartFailure { age: ago(at), ..trouble }),
+        last_exit: None,
     }
 }
 
@@ -192,7 +194,7 @@ fn days(year: i64, month: i64, day: i64) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::Hindrance;
+    use defib_engine::observation::PodStartProblem;
 
     use super::*;
 
@@ -207,7 +209,7 @@ mod tests {
 
     fn read(lines: &[String], now: i64) -> Option<(u64, u64, u64)> {
         let found = super::read(&lines.join("\n"), now).back_off?;
-        Some((found.length.as_secs(), found.first_said_ago.as_secs(), found.last_said_ago.as_secs()))
+        Some((found.length.as_secs(), found.first_logged_ago.as_secs(), found.last_logged_ago.as_secs()))
     }
 
     #[test]
@@ -275,19 +277,19 @@ mod tests {
         let image = r#"Back-off pulling image \\\"registry.k8s.io/kube-apiserver:v1.34.4\\\""#;
         let at_length = failed("00:03:00", &format!("{image}: ErrImagePull: connection refused"));
         let log = [at_length, failed("00:04:15", image)].join("\n");
-        let trouble = super::read(&log, NOW).trouble.unwrap();
-        assert_eq!((trouble.what, trouble.ago.as_secs()), (Hindrance::Image, 44));
-        assert!(trouble.said.ends_with("ErrImagePull: connection refused"), "{}", trouble.said);
+        let trouble = super::read(&log, NOW).pod_failure.unwrap();
+        assert_eq!((trouble.kind, trouble.age.as_secs()), (PodStartProblem::Image, 44));
+        assert!(trouble.message.ends_with("ErrImagePull: connection refused"), "{}", trouble.message);
         let crashed = [log.clone(), line("00:04:30", "10s")].join("\n");
-        assert_eq!(super::read(&crashed, NOW).trouble, None);
+        assert_eq!(super::read(&crashed, NOW).pod_failure, None);
         let start = r#"I1123 00:04:31.000001 99 kubelet.go:2427] "Starting kubelet main sync loop""#;
-        assert_eq!(super::read(&[log.as_str(), start].join("\n"), NOW).trouble, None);
+        assert_eq!(super::read(&[log.as_str(), start].join("\n"), NOW).pod_failure, None);
         let json = format!(
             r#"{{"ts":{}.3105,"caller":"kubelet/pod_workers.go:1324","msg":"Error syncing pod, skipping","pod":{{"name":"kube-apiserver-cp1","namespace":"kube-system"}},"podUID":"e2c7","err":"failed to \"CreatePodSandbox\" for \"kube-apiserver-cp1_kube-system(e2c7)\" with CreatePodSandboxError: \"Failed to create sandbox for pod\""}}"#,
             NOW - 5_000
         );
-        let trouble = super::read(&json, NOW).trouble.unwrap();
-        assert_eq!((trouble.what, trouble.ago.as_secs()), (Hindrance::Sandbox, 5));
+        let trouble = super::read(&json, NOW).pod_failure.unwrap();
+        assert_eq!((trouble.kind, trouble.age.as_secs()), (PodStartProblem::Sandbox, 5));
     }
 
     #[test]

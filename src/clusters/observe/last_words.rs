@@ -6,7 +6,7 @@
 //! the cause: an etcd that does not answer, or one whose certificate is not accepted. A server that was killed logs no
 //! error, so its exit code comes first.
 
-use defib_engine::observation::{Cause, Ending};
+use defib_engine::observation::{ContainerExit, ExitCause};
 use serde_json::Value;
 
 use super::log_time::{ago, at_ms};
@@ -21,13 +21,13 @@ const JUST_BEFORE_MS: i64 = 60_000;
 const ETCD: &str = ":2379";
 
 /// Words in an error's text that show its cause, in this order.
-const ABOUT: [(Cause, &[&str]); 5] = [
-    (Cause::Port, &["address already in use"]),
-    (Cause::Encryption, &["encryption provider", "encryption config", "kms"]),
-    (Cause::File, &["no such file or directory", "permission denied", "is a directory"]),
-    (Cause::Certificate, &["x509", "tls:", "certificate", "private key"]),
+const ABOUT: [(ExitCause, &[&str]); 5] = [
+    (ExitCause::Port, &["address already in use"]),
+    (ExitCause::Encryption, &["encryption provider", "encryption config", "kms"]),
+    (ExitCause::File, &["no such file or directory", "permission denied", "is a directory"]),
+    (ExitCause::Certificate, &["x509", "tls:", "certificate", "private key"]),
     (
-        Cause::Setting,
+        ExitCause::Setting,
         &["unknown flag", "unknown shorthand", "feature gate", "invalid argument", "invalid value", "flag "],
     ),
 ];
@@ -54,34 +54,36 @@ const NO_LEADER: [&str; 3] = ["etcdserver: no leader", "etcdserver: request time
 /// How the container with this log ended. None if no line has the runtime's format. Ages count from `now_unix_ms`,
 /// milliseconds since 1970.
 #[must_use]
-pub fn read(log: &str, now_unix_ms: i64) -> Option<Ending> {
+pub fn read(log: &str, now_unix_ms: i64) -> Option<ContainerExit> {
     let lines: Vec<(i64, &str)> = log.lines().filter(|line| line.len() <= LINE_BYTES_MAX).filter_map(line).collect();
     let (ended_ms, _) = *lines.last()?;
     let newest_first = || lines.iter().rev().map(|(_, said)| *said);
     let recent = lines.iter().rev().take_while(|(at, _)| ended_ms.saturating_sub(*at) <= JUST_BEFORE_MS);
-    let failed: Vec<(Cause, String)> = recent.filter_map(|(_, said)| connection(said)).collect();
+    let failed: Vec<(ExitCause, String)> = recent.filter_map(|(_, said)| connection(said)).collect();
     // Among several failed connections the one to etcd counts, because no API server runs without etcd.
-    let of_etcd = failed.iter().find(|(cause, _)| matches!(cause, Cause::Etcd | Cause::Certificate));
+    let of_etcd = failed.iter().find(|(cause, _)| matches!(cause, ExitCause::Etcd | ExitCause::Certificate));
     let (cause, said) = match newest_first().find_map(error) {
         Some(error) => match about(&error) {
             Some(cause) => (cause, error),
             None => of_etcd.or(failed.first()).cloned().unwrap_or_else(|| (waited_for(&error), error)),
         },
-        None => of_etcd.cloned().unwrap_or((Cause::Unsaid, String::new())),
+        None => of_etcd.cloned().unwrap_or((ExitCause::NoErrorLogged, String::new())),
     };
-    Some(Ending { cause, said: detail(&said), ago: ago(ended_ms, now_unix_ms) })
+    Some(ContainerExit { cause, log_line: detail(&said), age: ago(ended_ms, now_unix_ms) })
 }
 
 /// The ending of this container, corrected by its exit code in the runtime's log. Talos's status of the pod has the
 /// code, too, but stands still while no API server answers.
 #[must_use]
-pub fn by_exit_code(ending: Ending, container_id: &str, runtime_log: &str) -> Ending {
+pub fn by_exit_code(ending: ContainerExit, container_id: &str, runtime_log: &str) -> ContainerExit {
     // The event of a command that ran in the container has an id of its own in second place.
     let own = |line: &&str| line.contains("exit event") && line.matches(container_id).count() >= 2;
     let code = runtime_log.lines().rfind(own).and_then(|line| line.split_once("exit_status:")?.1.split(' ').next());
     match code {
         // SIGKILL and SIGTERM.
-        Some(code @ ("137" | "143")) => Ending { cause: Cause::Killed, said: format!("exit code {code}"), ..ending },
+        Some(code @ ("137" | "143")) => {
+            ContainerExit { cause: ExitCause::Killed, log_line: format!("exit code {code}"), ..ending }
+        }
         _ => ending,
     }
 }
@@ -115,26 +117,26 @@ fn error(said: &str) -> Option<String> {
 }
 
 /// The cause that an error shows. None if it only shows a wait.
-fn about(error: &str) -> Option<Cause> {
+fn about(error: &str) -> Option<ExitCause> {
     let error = error.to_lowercase();
     let names = |words: &[&str]| words.iter().any(|word| error.contains(word));
     match ABOUT.iter().find(|(_, words)| names(words)) {
         Some((cause, _)) => Some(*cause),
-        None => (!names(&WAITED)).then_some(Cause::Other),
+        None => (!names(&WAITED)).then_some(ExitCause::Other),
     }
 }
 
 /// The server that an error waited for, if no failed connection shows it. For etcd, older API servers only log `context
 /// deadline exceeded`.
-fn waited_for(error: &str) -> Cause {
+fn waited_for(error: &str) -> ExitCause {
     let of_etcd = error == "context deadline exceeded" || error.contains("storage") || error.contains("etcd");
-    if of_etcd { Cause::Etcd } else { Cause::Unsaid }
+    if of_etcd { ExitCause::Etcd } else { ExitCause::NoErrorLogged }
 }
 
 /// Why a connection of the API server failed, if this line reports one.
-fn connection(said: &str) -> Option<(Cause, String)> {
+fn connection(said: &str) -> Option<(ExitCause, String)> {
     if NO_LEADER.iter().any(|words| said.contains(words)) {
-        return Some((Cause::Etcd, said.split_once("etcdserver: ").map_or(said, |(_, why)| why).to_owned()));
+        return Some((ExitCause::Etcd, said.split_once("etcdserver: ").map_or(said, |(_, why)| why).to_owned()));
     }
     let (_, told) = said.split_once("createTransport failed to connect to ")?;
     let (whom, why) = told.split_once("desc = ").or_else(|| told.split_once("Err"))?;
@@ -144,10 +146,10 @@ fn connection(said: &str) -> Option<(Cause, String)> {
         return None;
     }
     let cause = match about(&why) {
-        _ if whom.contains(".sock") || whom.contains("unix:") => Cause::Encryption,
-        _ if !whom.contains(ETCD) => Cause::Other,
-        Some(Cause::Certificate) => Cause::Certificate,
-        _ => Cause::Etcd,
+        _ if whom.contains(".sock") || whom.contains("unix:") => ExitCause::Encryption,
+        _ if !whom.contains(ETCD) => ExitCause::Other,
+        Some(ExitCause::Certificate) => ExitCause::Certificate,
+        _ => ExitCause::Etcd,
     };
     Some((cause, why))
 }
@@ -159,11 +161,11 @@ mod tests {
     /// 2026-11-19T05:03:00Z.
     const NOW: i64 = 1_795_064_580_000;
 
-    fn ended(lines: &[&str]) -> (Cause, String) {
+    fn ended(lines: &[&str]) -> (ExitCause, String) {
         let lines =
             lines.iter().zip(10..).map(|(said, at)| format!("2026-11-19T05:02:{at}.573854496Z stderr F {said}"));
         let ending = read(&lines.collect::<Vec<_>>().join("\n"), NOW).unwrap();
-        (ending.cause, ending.said)
+        (ending.cause, ending.log_line)
     }
 
     fn dial(why: &str) -> String {
@@ -176,7 +178,8 @@ mod tests {
 
     #[test]
     fn an_exit_code_comes_before_a_guess_from_the_last_lines() {
-        let guess = Ending { cause: Cause::Etcd, said: "no leader".to_owned(), ago: std::time::Duration::ZERO };
+        let guess =
+            ContainerExit { cause: ExitCause::Etcd, log_line: "no leader".to_owned(), age: std::time::Duration::ZERO };
         let ended = |container: &str, process: &str, code: u8| {
             let line = format!(
                 r#"{{"level":"info","msg":"received container exit event container_id:\"{container}\" id:\"{process}\" pid:412 exit_status:{code} exited_at:{{seconds:1}}"}}"#
@@ -184,7 +187,7 @@ mod tests {
             by_exit_code(guess.clone(), "c0ffee", &line)
         };
         let killed = ended("c0ffee", "c0ffee", 137);
-        assert_eq!((killed.cause, killed.said.as_str()), (Cause::Killed, "exit code 137"));
+        assert_eq!((killed.cause, killed.log_line.as_str()), (ExitCause::Killed, "exit code 137"));
         for other in [ended("c0ffee", "c0ffee", 1), ended("c0ffee", "a-probe", 137), ended("beef", "beef", 137)] {
             assert_eq!(other, guess);
         }
@@ -193,54 +196,54 @@ mod tests {
     #[test]
     fn a_deadline_that_passed_is_told_by_the_connection_before_it() {
         let refused = "transport: Error while dialing: dial tcp 127.0.0.1:2379: connect: connection refused";
-        assert_eq!(ended(&[&dial(refused), GAVE_UP]), (Cause::Etcd, refused.to_owned()));
+        assert_eq!(ended(&[&dial(refused), GAVE_UP]), (ExitCause::Etcd, refused.to_owned()));
         let hangs = "transport: authentication handshake failed: context deadline exceeded";
-        assert_eq!(ended(&[&dial(hangs), GAVE_UP]).0, Cause::Etcd);
+        assert_eq!(ended(&[&dial(hangs), GAVE_UP]).0, ExitCause::Etcd);
         for why in [
             "transport: authentication handshake failed: tls: failed to verify certificate: x509: certificate signed by unknown authority",
             "transport: authentication handshake failed: tls: failed to verify certificate: x509: certificate has expired or is not yet valid: current time 2026-11-19T05:02:54Z is after 2026-11-14T06:11:31Z",
             "transport: authentication handshake failed: remote error: tls: bad certificate",
         ] {
             let (cause, said) = ended(&[&dial(why), GAVE_UP]);
-            assert_eq!((cause, said.starts_with("transport: authentication")), (Cause::Certificate, true), "{why}");
+            assert_eq!((cause, said.starts_with("transport: authentication")), (ExitCause::Certificate, true), "{why}");
         }
         let elsewhere = dial(refused).replace("2379", "23000");
-        assert_eq!(ended(&[&elsewhere, GAVE_UP]).0, Cause::Other, "no etcd listens there");
-        assert_eq!(ended(&[GAVE_UP]).0, Cause::Etcd);
+        assert_eq!(ended(&[&elsewhere, GAVE_UP]).0, ExitCause::Other, "no etcd listens there");
+        assert_eq!(ended(&[GAVE_UP]).0, ExitCause::Etcd);
         let old = r#"E1119 14:21:10.930501       1 run.go:74] "command failed" err="context deadline exceeded""#;
-        assert_eq!(ended(&[old]), (Cause::Etcd, "context deadline exceeded".to_owned()));
+        assert_eq!(ended(&[old]), (ExitCause::Etcd, "context deadline exceeded".to_owned()));
     }
 
     #[test]
     fn what_stays_as_it_is_until_somebody_mends_it_is_told_apart() {
         let failed = |err: &str| format!(r#"E0219 15:18:59.855713       1 run.go:74] "command failed" err="{err}""#);
         let cases = [
-            ("Error: unknown flag: --cloud-provider".to_owned(), Cause::Setting, "unknown flag: --cloud-provider"),
-            (failed("unrecognized feature gate: APIServerTracing"), Cause::Setting, "unrecognized feature gate: APIServerTracing"),
+            ("Error: unknown flag: --cloud-provider".to_owned(), ExitCause::Setting, "unknown flag: --cloud-provider"),
+            (failed("unrecognized feature gate: APIServerTracing"), ExitCause::Setting, "unrecognized feature gate: APIServerTracing"),
             (
                 failed("open /etc/kubernetes/pki/ca-authority.crt: no such file or directory"),
-                Cause::File,
+                ExitCause::File,
                 "open /etc/kubernetes/pki/ca-authority.crt: no such file or directory",
             ),
             (
                 failed(r#"loading audit policy file: failed to read file path \"/etc/kubernetes/audit/policy.yaml\": open /etc/kubernetes/audit/policy.yaml: no such file or directory"#),
-                Cause::File,
+                ExitCause::File,
                 "loading audit policy file: ",
             ),
             (
                 "Error: error while parsing encryption provider configuration file \"/etc/kubernetes/encryption-config.yaml\": could not obtain secret for named key key1: illegal base64 data at input byte 0".to_owned(),
-                Cause::Encryption,
+                ExitCause::Encryption,
                 "error while parsing encryption provider",
             ),
-            (failed("tls: private key does not match public key"), Cause::Certificate, "tls: private key"),
+            (failed("tls: private key does not match public key"), ExitCause::Certificate, "tls: private key"),
             (
                 failed("failed to create listener: failed to listen on 0.0.0.0:6443: listen tcp 0.0.0.0:6443: bind: address already in use"),
-                Cause::Port,
+                ExitCause::Port,
                 "failed to create listener",
             ),
             (
                 r#"{"ts":1795064530000.1,"caller":"cli/run.go:72","msg":"command failed","err":"unknown flag: --x"}"#.to_owned(),
-                Cause::Setting,
+                ExitCause::Setting,
                 "unknown flag: --x",
             ),
         ];
@@ -255,21 +258,21 @@ mod tests {
     fn a_server_that_was_killed_names_no_error_but_may_have_waited_for_etcd() {
         let works =
             "I1119 05:02:10.348180       1 shared_informer.go:197] Waiting for caches to sync for crd-autoregister";
-        assert_eq!(ended(&[works]), (Cause::Unsaid, String::new()));
+        assert_eq!(ended(&[works]), (ExitCause::NoErrorLogged, String::new()));
         // Every start writes such lines, also with a healthy etcd.
         let given_up = dial("transport: Error while dialing: dial tcp 127.0.0.1:2379: operation was canceled");
         let closed = dial("error reading server preface: read tcp 127.0.0.1:41: use of closed network connection");
-        assert_eq!(ended(&[&given_up, &closed, works]).0, Cause::Unsaid);
-        assert_eq!(ended(&[&dial("transport: Error while dialing: i/o timeout"), works]).0, Cause::Etcd);
+        assert_eq!(ended(&[&given_up, &closed, works]).0, ExitCause::NoErrorLogged);
+        assert_eq!(ended(&[&dial("transport: Error while dialing: i/o timeout"), works]).0, ExitCause::Etcd);
         let leaderless = r#"{"level":"warn","ts":"2026-11-19T05:02:10.1Z","logger":"etcd-client","caller":"v3@v3.6.4/retry_interceptor.go:65","msg":"retrying of unary invoker failed","error":"rpc error: code = Unavailable desc = etcdserver: no leader"}"#;
-        assert_eq!(ended(&[leaderless, works]).0, Cause::Etcd);
+        assert_eq!(ended(&[leaderless, works]).0, ExitCause::Etcd);
         let hook = r#"F1119 05:02:10.1       1 hooks.go:204] PostStartHook "rbac/bootstrap-roles" failed: unable to initialize roles: timed out waiting for the condition"#;
-        assert_eq!(ended(&[hook]).0, Cause::Unsaid);
+        assert_eq!(ended(&[hook]).0, ExitCause::NoErrorLogged);
         let slow = r#"F1119 05:02:10.1       1 hooks.go:203] PostStartHook "start-service-ip-repair-controllers" failed: unable to perform initial IP and Port allocation check"#;
-        assert_eq!(ended(&[slow]).0, Cause::Unsaid);
+        assert_eq!(ended(&[slow]).0, ExitCause::NoErrorLogged);
         assert_eq!(
             ended(&[r#"E1119 05:02:10.1       1 run.go:72] "command failed" err="context canceled""#]).0,
-            Cause::Unsaid
+            ExitCause::NoErrorLogged
         );
     }
 
@@ -278,7 +281,7 @@ mod tests {
         let refused = dial("transport: Error while dialing: dial tcp 127.0.0.1:2379: connect: connection refused");
         let log = format!("2026-11-19T04:02:10Z stderr F {refused}\n2026-11-19T05:02:10Z stdout F well");
         let ending = read(&log, NOW).unwrap();
-        assert_eq!((ending.cause, ending.ago.as_secs()), (Cause::Unsaid, 50));
+        assert_eq!((ending.cause, ending.age.as_secs()), (ExitCause::NoErrorLogged, 50));
         for log in ["", "\n", "E1119 no runtime's", "2026-11-19T05:02:10Z stderr F", "yesterday stderr F x"] {
             assert_eq!(read(log, NOW), None, "{log}");
         }

@@ -40,7 +40,8 @@ use defib_base::clock::Clock;
 use defib_base::subsystem_health;
 use defib_config::Cluster;
 use defib_engine::observation::{
-    Facts, Failure, Needs, Observation, Path, ProbeKind, ProbeSpec, Seen, SpeaksFor, Stage, Target, Why,
+    Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement, ProbeScope, ProbeSpec,
+    ProbeTarget, TimeoutStage, UnknownCause,
 };
 use tokio::sync::{Mutex, mpsc};
 
@@ -72,13 +73,13 @@ const CHANGES_MAX: usize = 256;
 /// Probes everything that the configuration allows.
 #[derive(Debug)]
 pub struct Observer {
-    probes: BTreeMap<(Target, ProbeKind), Probe>,
+    probes: BTreeMap<(ProbeTarget, ProbeKind), Probe>,
     /// The nodes that have Talos.
-    watched: BTreeMap<Target, Watched>,
+    watched: BTreeMap<ProbeTarget, Watched>,
     /// The workers of each cluster, by its name.
     workers: BTreeMap<String, Arc<Workers>>,
     /// The probes whose answers may have changed, as watches report them.
-    changes: Mutex<mpsc::Receiver<(Target, ProbeKind)>>,
+    changes: Mutex<mpsc::Receiver<(ProbeTarget, ProbeKind)>>,
     clients: Arc<Clients>,
     clock: Clock,
 }
@@ -86,7 +87,7 @@ pub struct Observer {
 /// One target and kind that can be probed.
 #[derive(Debug)]
 struct Probe {
-    path: Path,
+    path: ProbePath,
     client: Client,
     /// Locked during a probe, so that only one a target and kind is under way.
     turn: Mutex<Starting>,
@@ -134,7 +135,7 @@ impl Observer {
         };
         for canary in canaries {
             let kind = ProbeKind::Canary;
-            add(Target::Canary(canary.to_string()), kind, kind.spec().path, Client::Canary(*canary));
+            add(ProbeTarget::NetworkCheck(canary.to_string()), kind, kind.spec().path, Client::Canary(*canary));
         }
         for cluster in clients.clusters() {
             let nodes: Vec<_> = cluster.nodes.keys().cloned().collect();
@@ -142,20 +143,20 @@ impl Observer {
                 for target in spec.kind.targets(&cluster.config.name, &nodes) {
                     let port = || port(&cluster.config, &target, spec.kind).map(Client::Port);
                     let Some(client) = client(cluster, &target, spec).or_else(port) else { continue };
-                    let path = if matches!(client, Client::Talos(_)) { Path::Talos } else { spec.path };
+                    let path = if matches!(client, Client::Talos(_)) { ProbePath::Talos } else { spec.path };
                     add(target, spec.kind, path, client);
                 }
             }
         }
         let (changed, changes) = mpsc::channel(CHANGES_MAX);
-        let watch = |((target, kind), probe): (&(Target, ProbeKind), &Probe)| match (kind, &probe.client) {
+        let watch = |((target, kind), probe): (&(ProbeTarget, ProbeKind), &Probe)| match (kind, &probe.client) {
             (ProbeKind::TalosStage, Client::Talos(client)) => {
                 Some((target.clone(), Watched::new(target.clone(), Arc::clone(client), clock, changed.clone())))
             }
             _ => None,
         };
         let watched = probes.iter().filter_map(watch).collect();
-        let workers = |((target, _), probe): (&(Target, ProbeKind), &Probe)| match &probe.client {
+        let workers = |((target, _), probe): (&(ProbeTarget, ProbeKind), &Probe)| match &probe.client {
             Client::Workers(workers) => Some((target.cluster()?.clone(), Arc::clone(workers))),
             _ => None,
         };
@@ -164,13 +165,13 @@ impl Observer {
     }
 
     /// How long the next rounds of this target are put off.
-    fn rest(&self, target: &Target, kind: ProbeKind) -> Duration {
+    fn rest(&self, target: &ProbeTarget, kind: ProbeKind) -> Duration {
         self.probes.get(&(target.clone(), kind)).map_or(Duration::ZERO, |probe| probe.patience().rest())
     }
 
     /// Everything that can be asked, in order.
     #[must_use]
-    pub fn wishes(&self) -> Vec<(Target, Path, ProbeKind)> {
+    pub fn wishes(&self) -> Vec<(ProbeTarget, ProbePath, ProbeKind)> {
         self.probes.iter().map(|((target, kind), probe)| (target.clone(), probe.path, *kind)).collect()
     }
 
@@ -191,13 +192,13 @@ impl Observer {
     /// Asks one thing once, and returns the observation. The request is always sent after this call: if an earlier one
     /// is still under way, this call waits for its end and asks again. A probe that is not configured gives *unknown*,
     /// with a reason on our own side.
-    pub async fn probe(&self, target: &Target, kind: ProbeKind) -> Observation {
+    pub async fn probe(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
         self.ask(target, kind, true).await
     }
 
     /// The same for scheduled probes. No caller waits for the answer, so a hypervisor's recent report about all of its
     /// machines is enough, and so is an answer of Talos that [still stands](watched).
-    pub async fn probe_in_turn(&self, target: &Target, kind: ProbeKind) -> Observation {
+    pub async fn probe_in_turn(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
         let watched = self.watched.get(target);
         let observation = match watched.and_then(|watched| watched.repeat(kind)) {
             Some(repeated) => repeated,
@@ -209,14 +210,14 @@ impl Observer {
         observation
     }
 
-    async fn ask(&self, target: &Target, kind: ProbeKind, closely: bool) -> Observation {
+    async fn ask(&self, target: &ProbeTarget, kind: ProbeKind, closely: bool) -> Observation {
         let observed = |path, sent, seen| {
             let (target, at) = (target.clone(), self.clock.tick());
-            Observation { target, path, kind, sent, at, seen }
+            Observation { target, path, kind, sent_at: sent, finished_at: at, outcome: seen }
         };
         let Some(probe) = self.probes.get(&(target.clone(), kind)) else {
-            let why = Why::OwnSide(format!("no source is configured for {} of {target}", kind.name()));
-            return observed(Path::Direct, self.clock.tick(), Seen::Unknown(why));
+            let why = UnknownCause::LocalError(format!("no source is configured for {} of {target}", kind.name()));
+            return observed(ProbePath::Direct, self.clock.tick(), ProbeOutcome::Unknown(why));
         };
         let mut starting = probe.turn.lock().await;
         let sent = self.clock.tick();
@@ -228,7 +229,7 @@ impl Observer {
             _ => probe.patience().deadlines(kind),
         };
         let seen = awake_time::timeout(deadlines.whole + GRACE, probe.client.ask(kind, deadlines, closely)).await;
-        let seen = seen.unwrap_or(Seen::Unhealthy(Failure::Timeout(Stage::Response)));
+        let seen = seen.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
         let took = asked.elapsed();
         probe.learn(&seen, took);
         let path = if let Client::Vip(endpoint) = &probe.client { endpoint.path() } else { probe.path };
@@ -244,35 +245,37 @@ impl Observer {
 }
 
 /// The client for this kind of probe. None if the configuration has no source for it.
-fn client(cluster: &ClusterClients, target: &Target, spec: &ProbeSpec) -> Option<Client> {
+fn client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> Option<Client> {
     let node = target.node().and_then(|node| cluster.nodes.get(node));
     let config = &cluster.config;
     let talos = || Some(Client::Talos(Arc::clone(node?.talos.as_ref()?)));
     let etcd = || Some(Client::Etcd(Arc::clone(node?.member.as_ref()?)));
-    match spec.needs {
-        Needs::Talos => talos(),
-        Needs::Etcd if spec.kind == ProbeKind::EtcdWorkloads => {
+    match spec.requires {
+        ProbeRequirement::Talos => talos(),
+        ProbeRequirement::Etcd if spec.kind == ProbeKind::EtcdWorkloads => {
             let members = cluster.nodes.values().map(|node| node.member.clone()).collect::<Option<_>>()?;
             Some(Client::Workloads(Box::new(Inventory::new(members))))
         }
-        Needs::Etcd => etcd(),
-        Needs::EtcdOrTalos => etcd().or_else(talos),
-        Needs::KubernetesOrEtcd => Some(Client::Workers(Workers::new(cluster))),
-        Needs::EtcdMetrics => Some(Client::Metrics(Arc::clone(node?.metrics.as_ref()?))),
-        Needs::Kubernetes if spec.speaks_for == SpeaksFor::Vip => Some(Client::Vip(Arc::clone(cluster.vip.as_ref()?))),
-        Needs::Kubernetes => Some(Client::Apiserver(Arc::clone(node?.apiserver.as_ref()?))),
-        Needs::Credential => Some(Client::Own(Own {
+        ProbeRequirement::Etcd => etcd(),
+        ProbeRequirement::EtcdOrTalos => etcd().or_else(talos),
+        ProbeRequirement::KubernetesOrEtcd => Some(Client::Workers(Workers::new(cluster))),
+        ProbeRequirement::EtcdMetrics => Some(Client::Metrics(Arc::clone(node?.metrics.as_ref()?))),
+        ProbeRequirement::Kubernetes if spec.scope == ProbeScope::Vip => {
+            Some(Client::Vip(Arc::clone(cluster.vip.as_ref()?)))
+        }
+        ProbeRequirement::Kubernetes => Some(Client::Apiserver(Arc::clone(node?.apiserver.as_ref()?))),
+        ProbeRequirement::Credential => Some(Client::Own(Own {
             kubernetes: cluster.kubernetes.clone(),
             etcd: cluster.etcd.clone(),
             talos: cluster.talos.clone(),
             vip: config.vip.as_ref().and_then(defib_config::Vip::ip),
             ports: config.ports,
         })),
-        Needs::Snapshots => {
+        ProbeRequirement::Snapshots => {
             Some(Client::Snapshots(Arc::new(SnapshotFolder::new(&config.name, config.snapshots.as_ref()?))))
         }
-        Needs::Program => Some(Client::SafetyNets(config.name.clone())),
-        Needs::Nothing => {
+        ProbeRequirement::Daemon => Some(Client::SafetyNets(config.name.clone())),
+        ProbeRequirement::Nothing => {
             let talos = config.talos.as_ref().map(|_| config.ports.talos);
             Some(Client::Certificates(Servers {
                 address: address(config, target)?,
@@ -281,16 +284,16 @@ fn client(cluster: &ClusterClients, target: &Target, spec: &ProbeSpec) -> Option
                 talos,
             }))
         }
-        Needs::Hypervisor => cluster.nodes.get(target.node()?)?.vm.clone().map(Client::Hypervisor),
-        Needs::ClusterApi => {
+        ProbeRequirement::Hypervisor => cluster.nodes.get(target.node()?)?.vm.clone().map(Client::Hypervisor),
+        ProbeRequirement::ClusterApi => {
             Some(Client::ClusterApi(cluster.cluster_api.clone()?, target.node()?.clone(), address(config, target)?))
         }
-        Needs::Logs => Some(Client::Logs(Arc::new(poll::logs::Received::of(config)?))),
+        ProbeRequirement::Logs => Some(Client::Logs(Arc::new(poll::logs::Received::of(config)?))),
     }
 }
 
 /// The server's port, for kinds of probe that learn something from it without a credential.
-fn port(config: &Cluster, target: &Target, kind: ProbeKind) -> Option<SocketAddr> {
+fn port(config: &Cluster, target: &ProbeTarget, kind: ProbeKind) -> Option<SocketAddr> {
     let port = match kind {
         ProbeKind::Apiserver => config.ports.apiserver,
         ProbeKind::EtcdStatus => config.ports.etcd,
@@ -299,7 +302,7 @@ fn port(config: &Cluster, target: &Target, kind: ProbeKind) -> Option<SocketAddr
     Some(SocketAddr::new(address(config, target)?, port))
 }
 
-fn address(config: &Cluster, target: &Target) -> Option<IpAddr> {
+fn address(config: &Cluster, target: &ProbeTarget) -> Option<IpAddr> {
     let name = target.node()?;
     config.nodes.iter().find(|node| node.name == *name).map(|node| node.address)
 }
@@ -310,28 +313,28 @@ impl Probe {
     }
 
     /// Takes note of how long the first answer took.
-    fn learn(&self, seen: &Seen, took: Duration) {
+    fn learn(&self, seen: &ProbeOutcome, took: Duration) {
         let mut patience = self.patience();
         match seen {
             // An answer that waits for etcd says nothing about the network to the API server.
-            Seen::Healthy(Facts::Apiserver(facts)) if !facts.ready => {}
-            Seen::Healthy(Facts::Vip(vip)) => patience.answered(vip.connect + vip.handshake),
-            Seen::Healthy(_) => patience.answered(took),
-            Seen::Unhealthy(Failure::Timeout(_)) => patience.was_silent(),
-            Seen::Unhealthy(Failure::Status { code: 429, .. }) => {
+            ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) if !facts.ready => {}
+            ProbeOutcome::Healthy(ProbeData::Vip(vip)) => patience.answered(vip.connect + vip.handshake),
+            ProbeOutcome::Healthy(_) => patience.answered(took),
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)) => patience.was_silent(),
+            ProbeOutcome::Unhealthy(ProbeFailure::Status { code: 429, .. }) => {
                 let asked = match &self.client {
                     Client::Apiserver(client) => client.asked_for_rest(),
                     _ => None,
                 };
                 patience.was_turned_away(asked);
             }
-            Seen::Unhealthy(_) | Seen::Unknown(_) => {}
+            ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_) => {}
         }
     }
 }
 
 impl Client {
-    async fn ask(&self, kind: ProbeKind, deadlines: Deadlines, closely: bool) -> Seen {
+    async fn ask(&self, kind: ProbeKind, deadlines: Deadlines, closely: bool) -> ProbeOutcome {
         let deadline = deadlines.whole;
         match self {
             Client::Talos(client) => poll::talos::poll(client, kind, closely, deadline).await,
@@ -342,18 +345,22 @@ impl Client {
             Client::Own(own) => poll::credentials::poll(own, kind, deadline).await,
             Client::Snapshots(snapshots) => poll::snapshots::poll(snapshots, kind, deadline).await,
             Client::Logs(received) => poll::logs::poll(received, kind, deadline).await,
-            Client::SafetyNets(cluster) => Seen::Healthy(Facts::SafetyNets(subsystem_health::failures_for(cluster))),
+            Client::SafetyNets(cluster) => {
+                ProbeOutcome::Healthy(ProbeData::SafetyNets(subsystem_health::failures_for(cluster)))
+            }
             Client::Canary(address) => poll::canary::poll(address, kind, deadline).await,
             Client::Certificates(servers) => poll::certificates::poll(servers, kind, deadline).await,
             Client::Hypervisor(machine) => hypervisor::poll(machine.as_ref(), kind, closely, deadline).await,
             Client::Workers(workers) => workers.poll(deadline).await,
             Client::ClusterApi(client, node, address) => {
                 let marks = client.marks((node, *address), closely, deadline).await;
-                marks.map(Facts::ClusterApi).map_or_else(Seen::from, Seen::Healthy)
+                marks.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
             }
-            Client::Workloads(client) => {
-                client.new_workloads(deadline).await.map(Facts::EtcdWorkloads).map_or_else(Seen::from, Seen::Healthy)
-            }
+            Client::Workloads(client) => client
+                .new_workloads(deadline)
+                .await
+                .map(ProbeData::EtcdWorkloads)
+                .map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy),
             Client::Port(address) => poll::port::poll(address, kind, deadline).await,
         }
     }

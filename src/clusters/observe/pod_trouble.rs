@@ -6,7 +6,7 @@
 //! container or sandbox that cannot be stopped, or a volume that is not mounted: a restart of the kubelet has solved
 //! those (kubernetes 109596).
 
-use defib_engine::observation::{APISERVER, Hindrance};
+use defib_engine::observation::{APISERVER, PodStartProblem};
 use serde_json::Value;
 
 use crate::client::detail;
@@ -15,7 +15,7 @@ use crate::client::detail;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Word {
     /// The pod does not run for this reason, with the kubelet's text.
-    Fails(Hindrance, String),
+    Fails(PodStartProblem, String),
     /// The pod has another problem.
     Else,
 }
@@ -28,9 +28,9 @@ const NO_SANDBOX: [&str; 2] = ["Failed to create sandbox for pod", "CreatePodSan
 const NOT_ADMITTED: [&str; 3] = ["Failed to admit pod", "Predicate failed on Pod", "Pod admission denied"];
 
 /// Kubernetes' names for the reasons, by what failed.
-const REASONS: [(Hindrance, &[&str]); 4] = [
+const REASONS: [(PodStartProblem, &[&str]); 4] = [
     (
-        Hindrance::Image,
+        PodStartProblem::Image,
         &[
             "ImagePullBackOff",
             "ErrImagePull",
@@ -41,9 +41,9 @@ const REASONS: [(Hindrance, &[&str]); 4] = [
             "SignatureValidationFailed",
         ],
     ),
-    (Hindrance::Sandbox, &["CreatePodSandboxError", "ConfigPodSandboxError"]),
-    (Hindrance::Creation, &["CreateContainerConfigError", "CreateContainerError", "PreCreateHookError"]),
-    (Hindrance::Start, &["RunContainerError", "PreStartHookError", "PostStartHookError"]),
+    (PodStartProblem::Sandbox, &["CreatePodSandboxError", "ConfigPodSandboxError"]),
+    (PodStartProblem::Creation, &["CreateContainerConfigError", "CreateContainerError", "PreCreateHookError"]),
+    (PodStartProblem::Start, &["RunContainerError", "PreStartHookError", "PostStartHookError"]),
 ];
 
 /// Reads the text after klog's header: `"MESSAGE" key="value" …`, or one sentence up to Kubernetes 1.20.
@@ -96,7 +96,7 @@ fn in_a_sentence(said: &str) -> Option<Word> {
         return of_api_server(pod).then(|| word(SYNC, error));
     }
     let (pod, reason) = said.strip_prefix("Predicate failed on Pod: ")?.split_once(", for reason: ")?;
-    of_api_server(pod).then(|| Word::Fails(Hindrance::Admission, detail(reason)))
+    of_api_server(pod).then(|| Word::Fails(PodStartProblem::Admission, detail(reason)))
 }
 
 fn of_interest(message: &str) -> bool {
@@ -110,10 +110,10 @@ fn is_api_server(namespace: &str, name: &str) -> bool {
 
 fn word(message: &str, told: &str) -> Word {
     if NO_SANDBOX.contains(&message) {
-        return Word::Fails(Hindrance::Sandbox, detail(told));
+        return Word::Fails(PodStartProblem::Sandbox, detail(told));
     }
     if message != SYNC {
-        return Word::Fails(Hindrance::Admission, detail(told));
+        return Word::Fails(PodStartProblem::Admission, detail(told));
     }
     // `failed to "ACTION" for "TARGET" with REASON: "WORDS"`. One error may be about several containers.
     let failed = |told: &str| {
@@ -152,7 +152,7 @@ pub(super) fn quoted(text: &str) -> Option<(String, &str)> {
 mod tests {
     use super::*;
 
-    fn fails(what: Hindrance, words: &str) -> Option<Word> {
+    fn fails(what: PodStartProblem, words: &str) -> Option<Word> {
         Some(Word::Fails(what, words.to_owned()))
     }
 
@@ -162,32 +162,32 @@ mod tests {
         assert_eq!(
             in_text(image),
             fails(
-                Hindrance::Image,
+                PodStartProblem::Image,
                 "Back-off pulling image \"registry.k8s.io/kube-apiserver:v1.34.4\": ErrImagePull: failed to pull and unpack image: dial tcp 192.0.2.250:443: connect: connection re"
             )
         );
         let sandbox = r#""Error syncing pod, skipping" err="failed to \"CreatePodSandbox\" for \"kube-apiserver-cp1_kube-system(153c6847d61a86788cd0d5288d47f732)\" with CreatePodSandboxError: \"Failed to create sandbox for pod \\\"kube-apiserver-cp1_kube-system(153c6847d61a86788cd0d5288d47f732)\\\": rpc error: code = Unknown desc = failed to create containerd task: cgroups: cgroup mountpoint does not exist: unknown\"" pod="kube-system/kube-apiserver-cp1" podUID=153c6847d61a86788cd0d5288d47f732"#;
         assert!(
-            matches!(in_text(sandbox), Some(Word::Fails(Hindrance::Sandbox, words)) if words.starts_with("Failed to create sandbox"))
+            matches!(in_text(sandbox), Some(Word::Fails(PodStartProblem::Sandbox, words)) if words.starts_with("Failed to create sandbox"))
         );
         let creation = r#""Error syncing pod, skipping" err="failed to \"StartContainer\" for \"kube-apiserver\" with CreateContainerError: \"failed to create containerd container: get apparmor_parser version: exec: \\\"apparmor_parser\\\": executable file not found in $PATH\"" pod="kube-system/kube-apiserver-cp1" podUID=d8429215a7530d61ed99b0c6d45b1806"#;
-        assert!(matches!(in_text(creation), Some(Word::Fails(Hindrance::Creation, _))));
+        assert!(matches!(in_text(creation), Some(Word::Fails(PodStartProblem::Creation, _))));
         let start = creation.replace("CreateContainerError", "RunContainerError");
-        assert!(matches!(in_text(&start), Some(Word::Fails(Hindrance::Start, _))));
+        assert!(matches!(in_text(&start), Some(Word::Fails(PodStartProblem::Start, _))));
     }
 
     #[test]
     fn what_is_not_admitted_is_read_in_three_generations() {
         let disk =
             r#""Failed to admit pod to node" pod="kube-system/kube-apiserver-cp1" nodeCondition=["DiskPressure"]"#;
-        assert_eq!(in_text(disk), fails(Hindrance::Admission, "node condition [\"DiskPressure\"]"));
+        assert_eq!(in_text(disk), fails(PodStartProblem::Admission, "node condition [\"DiskPressure\"]"));
         let memory = r#""Predicate failed on Pod" pod="kube-system/kube-apiserver-cp1" err="Node didn't have enough resource: memory, requested: 536870912, used: 3000000000, capacity: 3120562176""#;
-        assert!(matches!(in_text(memory), Some(Word::Fails(Hindrance::Admission, _))));
+        assert!(matches!(in_text(memory), Some(Word::Fails(PodStartProblem::Admission, _))));
         let old = "Predicate failed on Pod: kube-apiserver-cp1_kube-system(df3741555aee780230538b89b20b88ac7), for reason: Node didn't have enough resource: cpu, requested: 100, used: 2000, capacity: 2000";
         assert_eq!(
             in_text(old),
             fails(
-                Hindrance::Admission,
+                PodStartProblem::Admission,
                 "Node didn't have enough resource: cpu, requested: 100, used: 2000, capacity: 2000"
             )
         );
@@ -198,7 +198,10 @@ mod tests {
         let old = r#"Error syncing pod 1403dda53affdfee1130475a6d9609da ("kube-apiserver-pi-master1_kube-system(1403dda53affdfee1130475a6d9609da)"), skipping: failed to "StartContainer" for "kube-apiserver" with CreateContainerError: "Error response from daemon: Conflict. The container name is already in use""#;
         assert_eq!(
             in_text(old),
-            fails(Hindrance::Creation, "Error response from daemon: Conflict. The container name is already in use")
+            fails(
+                PodStartProblem::Creation,
+                "Error response from daemon: Conflict. The container name is already in use"
+            )
         );
         let other = old.replace("kube-apiserver-pi", "kube-scheduler-pi");
         assert_eq!(in_text(&other), None);
@@ -209,7 +212,7 @@ mod tests {
         let crash = r#""Error syncing pod, skipping" err="failed to \"StartContainer\" for \"kube-apiserver\" with CrashLoopBackOff: \"back-off 5m0s restarting failed container=kube-apiserver pod=kube-apiserver-cp1_kube-system(0332)\"" pod="kube-system/kube-apiserver-cp1" podUID="0332""#;
         assert_eq!(in_text(crash), Some(Word::Else));
         let image = crash.replace("CrashLoopBackOff", "ImagePullBackOff");
-        assert!(matches!(in_text(&image), Some(Word::Fails(Hindrance::Image, _))));
+        assert!(matches!(in_text(&image), Some(Word::Fails(PodStartProblem::Image, _))));
         assert_eq!(in_text(&image.replace("pod=\"kube-system/", "pod=\"default/")), None);
         assert_eq!(in_text(&image.replace(r#"for \"kube-apiserver\""#, r#"for \"konnectivity\""#)), Some(Word::Else));
         let volumes = r#""Error syncing pod, skipping" err="unmounted volumes=[pki], unattached volumes=[pki]: timed out waiting for the condition" pod="kube-system/kube-apiserver-cp1" podUID=17b6"#;

@@ -17,9 +17,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use defib_base::awake_time;
-use defib_engine::event::Event;
-use defib_engine::observation::{Facts, Observation, Path, ProbeKind, Seen, Target, apiserver_runs_alone};
-use defib_engine::schedule::Schedule;
+use defib_engine::event::EngineEvent;
+use defib_engine::observation::{
+    Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, is_sole_apiserver_running,
+};
+use defib_engine::schedule::ProbeSchedule;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -27,7 +29,11 @@ use tokio::time::Instant;
 use super::Observer;
 
 /// Observes until the other side of `wishes` or of `out` is gone.
-pub async fn run(observer: Arc<Observer>, wishes: mpsc::Receiver<(Target, ProbeKind)>, out: mpsc::Sender<Event>) {
+pub async fn run(
+    observer: Arc<Observer>,
+    wishes: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
+    out: mpsc::Sender<EngineEvent>,
+) {
     let mut pulse = JoinSet::new();
     pulse.spawn(awake_time::run_heartbeat());
     beside(observer, wishes, out, 0).await;
@@ -37,8 +43,8 @@ pub async fn run(observer: Arc<Observer>, wishes: mpsc::Receiver<(Target, ProbeK
 /// probes that the others begin at the same time. Their first rounds come first.
 pub async fn beside(
     observer: Arc<Observer>,
-    mut wishes: mpsc::Receiver<(Target, ProbeKind)>,
-    out: mpsc::Sender<Event>,
+    mut wishes: mpsc::Receiver<(ProbeTarget, ProbeKind)>,
+    out: mpsc::Sender<EngineEvent>,
     ahead: usize,
 ) {
     let clock = observer.clock();
@@ -72,7 +78,7 @@ pub async fn beside(
                     None => return,
                 },
                 Some((target, kind)) = suspicions.recv() => {
-                    let suspected = Event::Suspected { target: target.clone(), kind };
+                    let suspected = EngineEvent::ConnectionLost { target: target.clone(), kind };
                     if let Err(mpsc::error::TrySendError::Full(_)) = out.try_send(suspected) {
                         start.extend(round.begin_wish(&(target, kind)));
                     }
@@ -84,7 +90,7 @@ pub async fn beside(
                         let (target, kind) = &round.probes[ended.at];
                         let (at, rest) = (ended.at, observer.rest(target, *kind));
                         if !rest.is_zero() {
-                            round.schedule.put_off(at, clock.tick() + rest);
+                            round.schedule.postpone(at, clock.tick() + rest);
                         }
                         start.extend(round.end(ended, clock.tick()));
                     }
@@ -108,18 +114,18 @@ pub async fn beside(
 /// Asks one thing and reports it.
 async fn ask(
     observer: Arc<Observer>,
-    out: mpsc::Sender<Event>,
+    out: mpsc::Sender<EngineEvent>,
     at: usize,
-    (target, kind): (Target, ProbeKind),
+    (target, kind): (ProbeTarget, ProbeKind),
     in_turn: bool,
 ) -> Ended {
     let observation = match in_turn {
         true => observer.probe_in_turn(&target, kind).await,
         false => observer.probe(&target, kind).await,
     };
-    let ended = Ended { at, runs: api_server_runs(&observation), repeated: observation.path == Path::Watch };
+    let ended = Ended { at, runs: api_server_runs(&observation), repeated: observation.path == ProbePath::Watch };
     // If the receiver is gone, the loop ends, too.
-    let _ = out.send(Event::Observed(observation)).await;
+    let _ = out.send(EngineEvent::Observed(observation)).await;
     ended
 }
 
@@ -134,10 +140,10 @@ struct Ended {
 
 /// The running probes and the schedule of the next ones.
 struct Round {
-    probes: Vec<(Target, ProbeKind)>,
-    places: BTreeMap<(Target, ProbeKind), usize>,
+    probes: Vec<(ProbeTarget, ProbeKind)>,
+    places: BTreeMap<(ProbeTarget, ProbeKind), usize>,
     states: Vec<State>,
-    schedule: Schedule,
+    schedule: ProbeSchedule,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -154,12 +160,12 @@ struct State {
 impl Round {
     fn new(observer: &Observer, ahead: usize) -> Round {
         let probes: Vec<_> = observer.wishes().into_iter().map(|(target, _, kind)| (target, kind)).collect();
-        let every = probes.iter().map(|(_, kind)| kind.every()).collect();
+        let every = probes.iter().map(|(_, kind)| kind.interval()).collect();
         let rests = |kind| State { rests: kind == ProbeKind::TalosKubeletLog, ..State::default() };
         Round {
             places: probes.iter().cloned().enumerate().map(|(at, probe)| (probe, at)).collect(),
             states: probes.iter().map(|(_, kind)| rests(*kind)).collect(),
-            schedule: Schedule::new(every, seed(), observer.clock().tick() + Schedule::spread(ahead)),
+            schedule: ProbeSchedule::new(every, seed(), observer.clock().tick() + ProbeSchedule::startup_spread(ahead)),
             probes,
         }
     }
@@ -173,7 +179,7 @@ impl Round {
     }
 
     /// The probe to start for a request. None if it is already running; then it runs again afterwards.
-    fn begin_wish(&mut self, wish: &(Target, ProbeKind)) -> Option<usize> {
+    fn begin_wish(&mut self, wish: &(ProbeTarget, ProbeKind)) -> Option<usize> {
         let Some(&at) = self.places.get(wish) else {
             tracing::debug!(target = %wish.0, kind = wish.1.name(), "wished for and not configured");
             return None;
@@ -186,22 +192,22 @@ impl Round {
     }
 
     /// A watch reports that the answer to this probe may have changed.
-    fn changed(&mut self, probe: &(Target, ProbeKind), now: defib_engine::time::Tick) {
+    fn changed(&mut self, probe: &(ProbeTarget, ProbeKind), now: defib_engine::time::MonotonicTime) {
         if let Some(&at) = self.places.get(probe)
             && std::mem::take(&mut self.states[at].repeated)
         {
             // containerd logs the end of a container a moment before it lists the container as ended.
-            self.schedule.hasten(at, now + std::time::Duration::from_millis(300));
+            self.schedule.expedite(at, now + std::time::Duration::from_millis(300));
         }
     }
 
     /// Takes note of the end of a probe. Returns the same probe if it was requested meanwhile.
-    fn end(&mut self, ended: Ended, now: defib_engine::time::Tick) -> Option<usize> {
+    fn end(&mut self, ended: Ended, now: defib_engine::time::MonotonicTime) -> Option<usize> {
         if let Some(runs) = ended.runs {
             let log = (self.probes[ended.at].0.clone(), ProbeKind::TalosKubeletLog);
             if let Some(&log) = self.places.get(&log) {
                 if self.states[log].rests && !runs {
-                    self.schedule.hasten(log, now);
+                    self.schedule.expedite(log, now);
                 }
                 self.states[log].rests = runs;
             }
@@ -215,8 +221,8 @@ impl Round {
 
 /// Whether the API server's container runs, if this observation shows it.
 fn api_server_runs(observation: &Observation) -> Option<bool> {
-    match &observation.seen {
-        Seen::Healthy(Facts::TalosContainers(containers)) => Some(apiserver_runs_alone(containers)),
+    match &observation.outcome {
+        ProbeOutcome::Healthy(ProbeData::TalosContainers(containers)) => Some(is_sole_apiserver_running(containers)),
         _ => None,
     }
 }
@@ -229,19 +235,19 @@ fn seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use defib_engine::observation::APISERVER;
-    use defib_engine::time::Tick;
+    use defib_engine::time::MonotonicTime;
 
     use super::*;
 
-    fn probe(kind: ProbeKind) -> (Target, ProbeKind) {
-        (Target::Node("home".to_owned(), "cp1".to_owned()), kind)
+    fn probe(kind: ProbeKind) -> (ProbeTarget, ProbeKind) {
+        (ProbeTarget::Node("home".to_owned(), "cp1".to_owned()), kind)
     }
 
     /// Containers at 0, the kubelet's log at 1; the first rounds are over.
     fn round() -> Round {
         let probes = vec![probe(ProbeKind::TalosContainers), probe(ProbeKind::TalosKubeletLog)];
-        let mut schedule = Schedule::new(vec![ProbeKind::TalosContainers.every(); 2], 1, Tick(0));
-        while schedule.take_due(Tick(1_000)).is_some() {}
+        let mut schedule = ProbeSchedule::new(vec![ProbeKind::TalosContainers.interval(); 2], 1, MonotonicTime(0));
+        while schedule.take_due(MonotonicTime(1_000)).is_some() {}
         let state = |rests| State { rests, ..State::default() };
         let places = probes.iter().cloned().enumerate().map(|(at, probe)| (probe, at)).collect();
         Round { probes, places, states: vec![state(false), state(true)], schedule }
@@ -251,16 +257,16 @@ mod tests {
     fn the_log_is_asked_at_once_when_the_container_is_seen_gone_and_rests_when_it_runs() {
         let mut round = round();
         assert!(!round.begin_due(1));
-        assert_eq!(round.end(Ended { at: 0, runs: None, repeated: false }, Tick(1_100)), None);
+        assert_eq!(round.end(Ended { at: 0, runs: None, repeated: false }, MonotonicTime(1_100)), None);
         assert!(round.states[1].rests);
-        round.end(Ended { at: 0, runs: Some(false), repeated: false }, Tick(1_200));
-        assert_eq!(round.schedule.take_due(Tick(1_200)), Some(1));
+        round.end(Ended { at: 0, runs: Some(false), repeated: false }, MonotonicTime(1_200));
+        assert_eq!(round.schedule.take_due(MonotonicTime(1_200)), Some(1));
         assert!(round.begin_due(1));
-        round.end(Ended { at: 1, runs: None, repeated: false }, Tick(1_300));
+        round.end(Ended { at: 1, runs: None, repeated: false }, MonotonicTime(1_300));
         // The container is still gone: the schedule of the log does not change.
-        round.end(Ended { at: 0, runs: Some(false), repeated: false }, Tick(1_400));
-        assert_eq!(round.schedule.take_due(Tick(1_400)), None);
-        round.end(Ended { at: 0, runs: Some(true), repeated: false }, Tick(1_500));
+        round.end(Ended { at: 0, runs: Some(false), repeated: false }, MonotonicTime(1_400));
+        assert_eq!(round.schedule.take_due(MonotonicTime(1_400)), None);
+        round.end(Ended { at: 0, runs: Some(true), repeated: false }, MonotonicTime(1_500));
         assert!(!round.begin_due(1));
     }
 
@@ -268,9 +274,9 @@ mod tests {
     fn a_change_is_asked_for_at_once_and_a_storm_of_them_no_more_often_than_without_watches() {
         let (mut round, containers) = (round(), probe(ProbeKind::TalosContainers));
         for (repeated, due) in [(true, Some(0)), (false, None)] {
-            round.end(Ended { at: 0, runs: None, repeated }, Tick(1_100));
-            round.changed(&containers, Tick(1_200));
-            assert_eq!(round.schedule.take_due(Tick(1_500)), due);
+            round.end(Ended { at: 0, runs: None, repeated }, MonotonicTime(1_100));
+            round.changed(&containers, MonotonicTime(1_200));
+            assert_eq!(round.schedule.take_due(MonotonicTime(1_500)), due);
         }
     }
 
@@ -281,14 +287,14 @@ mod tests {
         assert_eq!(round.begin_wish(&log), Some(1));
         assert_eq!(round.begin_wish(&log), None);
         assert_eq!(round.begin_wish(&log), None);
-        assert_eq!(round.end(Ended { at: 1, runs: None, repeated: false }, Tick(0)), Some(1));
-        assert_eq!(round.end(Ended { at: 1, runs: None, repeated: false }, Tick(0)), None);
+        assert_eq!(round.end(Ended { at: 1, runs: None, repeated: false }, MonotonicTime(0)), Some(1));
+        assert_eq!(round.end(Ended { at: 1, runs: None, repeated: false }, MonotonicTime(0)), None);
         assert_eq!(round.begin_wish(&probe(ProbeKind::Vip)), None);
     }
 
     #[test]
     fn only_an_answer_about_containers_tells_whether_one_runs() {
-        let container = |name: &str, running| defib_engine::observation::Container {
+        let container = |name: &str, running| defib_engine::observation::PodContainer {
             name: name.to_owned(),
             running,
             ..Default::default()
@@ -300,11 +306,18 @@ mod tests {
         ];
         for (containers, runs) in cases {
             let (target, kind) = probe(ProbeKind::TalosContainers);
-            let seen = Seen::Healthy(Facts::TalosContainers(containers));
-            let path = Path::Talos;
-            let mut observation = Observation { target, path, kind, sent: Tick(0), at: Tick(0), seen };
+            let seen = ProbeOutcome::Healthy(ProbeData::TalosContainers(containers));
+            let path = ProbePath::Talos;
+            let mut observation = Observation {
+                target,
+                path,
+                kind,
+                sent_at: MonotonicTime(0),
+                finished_at: MonotonicTime(0),
+                outcome: seen,
+            };
             assert_eq!(api_server_runs(&observation), Some(runs));
-            observation.seen = Seen::Unhealthy(defib_engine::observation::Failure::Refused);
+            observation.outcome = ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::Refused);
             assert_eq!(api_server_runs(&observation), None);
         }
     }

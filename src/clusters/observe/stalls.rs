@@ -7,25 +7,25 @@
 
 use std::collections::BTreeMap;
 
-use defib_engine::observation::{Stall, Stalled};
+use defib_engine::observation::{KernelStall, StallKind};
 
 use super::log_time::{ago, at_ms, kernel_line};
 use crate::client::detail;
 
 /// The words that identify each sort. A time stamp counter that differs between processors during the start does not
 /// count, because the kernel then uses another clock source from the beginning.
-const WORDS: [(Stalled, &[&str]); 5] = [
-    (Stalled::Task, &[" blocked for more than "]),
+const WORDS: [(StallKind, &[&str]); 5] = [
+    (StallKind::Task, &[" blocked for more than "]),
     (
-        Stalled::Processor,
+        StallKind::Cpu,
         &["soft lockup - CPU#", "detected hard LOCKUP", "self-detected stall on CPU", " stalls on CPUs/tasks"],
     ),
-    (Stalled::ClockSource, &["as unstable because the skew is too large", "unstable due to clocksource watchdog"]),
+    (StallKind::ClockSource, &["as unstable because the skew is too large", "unstable due to clocksource watchdog"]),
     (
-        Stalled::NetworkCard,
+        StallKind::NetworkCard,
         &["Detected Hardware Unit Hang", "NETDEV WATCHDOG: ", "Reset adapter", "Detected Tx Unit Hang"],
     ),
-    (Stalled::Conntrack, &["nf_conntrack: table full"]),
+    (StallKind::Conntrack, &["nf_conntrack: table full"]),
 ];
 
 /// The controllers of Talos that write the control plane's static pods and their files.
@@ -50,13 +50,13 @@ fn pods_failure(line: &str) -> Option<(i64, &str)> {
 
 /// The newest line of each sort, while a log is read line by line.
 #[derive(Clone, Debug, Default)]
-pub struct Stalls(BTreeMap<Stalled, (String, i64)>);
+pub struct Stalls(BTreeMap<StallKind, (String, i64)>);
 
 impl Stalls {
     /// Takes the next line.
     pub fn hear(&mut self, line: &str) {
         if let Some((at_ms, error)) = pods_failure(line) {
-            self.0.insert(Stalled::StaticPods, (detail(error), at_ms));
+            self.0.insert(StallKind::StaticPods, (detail(error), at_ms));
         }
         let Some((at_ms, message)) = kernel_line(line) else { return };
         let known = WORDS.iter().find(|(_, words)| words.iter().any(|word| message.contains(word)));
@@ -72,8 +72,8 @@ impl Stalls {
 
     /// Ages count from `now_unix_ms`, milliseconds since 1970.
     #[must_use]
-    pub fn finish(self, now_unix_ms: i64) -> Vec<Stall> {
-        let stall = |(what, (line, at_ms))| Stall { what, line, ago: ago(at_ms, now_unix_ms) };
+    pub fn finish(self, now_unix_ms: i64) -> Vec<KernelStall> {
+        let stall = |(what, (line, at_ms))| KernelStall { kind: what, line, age: ago(at_ms, now_unix_ms) };
         self.0.into_iter().map(stall).collect()
     }
 }
@@ -85,37 +85,37 @@ mod tests {
     /// 2024-05-13T15:14:11Z.
     const NOW: i64 = 1_715_613_251_000;
 
-    fn told(messages: &[&str]) -> Vec<(Stalled, u64)> {
+    fn told(messages: &[&str]) -> Vec<(StallKind, u64)> {
         let mut stalls = Stalls::default();
         for (message, at) in messages.iter().zip(10..) {
             stalls.hear(&format!("kern:     err: [2024-05-13T15:13:{at}.99476118Z]: {message}\n"));
         }
-        stalls.finish(NOW).into_iter().map(|stall| (stall.what, stall.ago.as_secs())).collect()
+        stalls.finish(NOW).into_iter().map(|stall| (stall.kind, stall.age.as_secs())).collect()
     }
 
     #[test]
     fn each_watchdog_is_read_in_the_words_of_its_generations() {
         for (message, what) in [
-            ("INFO: task etcd:2735 blocked for more than 122 seconds.", Stalled::Task),
-            ("INFO: task jbd2/sda1-8:412 blocked for more than 120 seconds.", Stalled::Task),
-            ("watchdog: BUG: soft lockup - CPU#1 stuck for 22s! [etcd:2735]", Stalled::Processor),
-            ("NMI watchdog: BUG: soft lockup - CPU#0 stuck for 23s! [kworker/0:1:17]", Stalled::Processor),
-            ("watchdog: Watchdog detected hard LOCKUP on cpu 3", Stalled::Processor),
-            ("rcu: INFO: rcu_preempt self-detected stall on CPU", Stalled::Processor),
-            ("rcu: INFO: rcu_sched detected stalls on CPUs/tasks:", Stalled::Processor),
+            ("INFO: task etcd:2735 blocked for more than 122 seconds.", StallKind::Task),
+            ("INFO: task jbd2/sda1-8:412 blocked for more than 120 seconds.", StallKind::Task),
+            ("watchdog: BUG: soft lockup - CPU#1 stuck for 22s! [etcd:2735]", StallKind::Cpu),
+            ("NMI watchdog: BUG: soft lockup - CPU#0 stuck for 23s! [kworker/0:1:17]", StallKind::Cpu),
+            ("watchdog: Watchdog detected hard LOCKUP on cpu 3", StallKind::Cpu),
+            ("rcu: INFO: rcu_preempt self-detected stall on CPU", StallKind::Cpu),
+            ("rcu: INFO: rcu_sched detected stalls on CPUs/tasks:", StallKind::Cpu),
             (
                 "clocksource: timekeeping watchdog on CPU1: Marking clocksource 'tsc' as unstable because the skew is too large:",
-                Stalled::ClockSource,
+                StallKind::ClockSource,
             ),
-            ("tsc: Marking TSC unstable due to clocksource watchdog", Stalled::ClockSource),
-            ("e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang:", Stalled::NetworkCard),
-            ("e1000e 0000:00:1f.6 eno1: Reset adapter unexpectedly", Stalled::NetworkCard),
-            ("NETDEV WATCHDOG: enp2s0 (r8169): transmit queue 0 timed out", Stalled::NetworkCard),
+            ("tsc: Marking TSC unstable due to clocksource watchdog", StallKind::ClockSource),
+            ("e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang:", StallKind::NetworkCard),
+            ("e1000e 0000:00:1f.6 eno1: Reset adapter unexpectedly", StallKind::NetworkCard),
+            ("NETDEV WATCHDOG: enp2s0 (r8169): transmit queue 0 timed out", StallKind::NetworkCard),
             (
                 "virtio_net virtio2 eth0: NETDEV WATCHDOG: CPU: 1: transmit queue 0 timed out 5120 ms",
-                Stalled::NetworkCard,
+                StallKind::NetworkCard,
             ),
-            ("nf_conntrack: nf_conntrack: table full, dropping packet", Stalled::Conntrack),
+            ("nf_conntrack: nf_conntrack: table full, dropping packet", StallKind::Conntrack),
         ] {
             assert_eq!(told(&[message]), [(what, 60)], "{message}");
         }
@@ -130,10 +130,10 @@ mod tests {
             let line = format!("user: warning: [2024-05-13T15:13:11Z]: [talos] {what} {fields}\n");
             let mut stalls = Stalls::default();
             stalls.hear(&line);
-            (reads(&line), stalls.finish(NOW).pop().map(|stall| (stall.what, stall.line)))
+            (reads(&line), stalls.finish(NOW).pop().map(|stall| (stall.kind, stall.line)))
         };
         let writer = "RenderSecretsStaticPodController";
-        assert_eq!(said("controller failed", writer), (true, Some((Stalled::StaticPods, "no file".to_owned()))));
+        assert_eq!(said("controller failed", writer), (true, Some((StallKind::StaticPods, "no file".to_owned()))));
         assert_eq!(said("controller failed", "KubeletStaticPodController"), (false, None));
         assert_eq!(said("restarting controller in 289ms", writer), (false, None));
     }
@@ -143,7 +143,7 @@ mod tests {
         let task = "INFO: task etcd:2735 blocked for more than 122 seconds.";
         assert_eq!(
             told(&[task, "tsc: Marking TSC unstable due to clocksource watchdog", task]),
-            [(Stalled::Task, 58), (Stalled::ClockSource, 59)]
+            [(StallKind::Task, 58), (StallKind::ClockSource, 59)]
         );
         let others = [
             "clocksource: Switched to clocksource kvm-clock",

@@ -7,7 +7,7 @@ use std::io::Read as _;
 use std::process::{Child, Command, Stdio};
 
 use defib_config::Credential;
-use defib_engine::event::Event;
+use defib_engine::event::EngineEvent;
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::service::service_fn;
@@ -132,8 +132,8 @@ fn our_own_load_is_nobody_elses_failure() {
 }
 
 /// Without a credential for a server an open port is the answer.
-fn is_answer(seen: &Seen) -> bool {
-    matches!(seen, Seen::Healthy(_) | Seen::Unknown(Why::NoCredential))
+fn is_answer(seen: &ProbeOutcome) -> bool {
+    matches!(seen, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownCause::NoCredential))
 }
 
 /// Observes until its input ends. Fails if it saw anything but answers.
@@ -174,7 +174,7 @@ fn the_observer_that_is_stopped() {
             tokio::select! {
                 _ = &mut ended => return (answers, others),
                 Some(event) = seen.recv() => match event {
-                    Event::Observed(observation) if is_answer(&observation.seen) => answers += 1,
+                    EngineEvent::Observed(observation) if is_answer(&observation.outcome) => answers += 1,
                     event => others.push(event),
                 },
             }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{Apiserver, Facts, ProbeKind, Seen, Vip, Why};
-use defib_engine::time::Tick;
+use defib_engine::observation::{ApiserverStatus, ProbeData, ProbeKind, ProbeOutcome, UnknownCause, VipStatus};
+use defib_engine::time::MonotonicTime;
 
 use crate::client::kubernetes::FORBIDDEN;
 
@@ -15,57 +15,61 @@ const READS_ROLES_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Starting {
     /// When it last failed, unless it has answered since.
-    away: Option<Tick>,
+    away: Option<MonotonicTime>,
     /// It refused defib for good, so its next start explains nothing.
     refuses: bool,
 }
 
 impl Starting {
     /// What this answer means after the earlier ones.
-    pub(super) fn read(&mut self, kind: ProbeKind, seen: Seen, now: Tick) -> Seen {
+    pub(super) fn read(&mut self, kind: ProbeKind, seen: ProbeOutcome, now: MonotonicTime) -> ProbeOutcome {
         match &seen {
             _ if !matches!(kind, ProbeKind::Apiserver | ProbeKind::Vip) => {}
-            Seen::Unhealthy(_) => self.away = Some(now),
-            Seen::Healthy(_) => *self = Starting::default(),
-            Seen::Unknown(Why::Unauthorized(said)) => {
+            ProbeOutcome::Unhealthy(_) => self.away = Some(now),
+            ProbeOutcome::Healthy(_) => *self = Starting::default(),
+            ProbeOutcome::Unknown(UnknownCause::Unauthorized(said)) => {
                 self.refuses |= said != FORBIDDEN || self.away.is_none_or(|away| now.since(away) > READS_ROLES_WITHIN);
                 if !self.refuses {
-                    return Seen::Healthy(not_ready(kind));
+                    return ProbeOutcome::Healthy(not_ready(kind));
                 }
             }
-            Seen::Unknown(_) => {}
+            ProbeOutcome::Unknown(_) => {}
         }
         seen
     }
 }
 
-fn not_ready(kind: ProbeKind) -> Facts {
+fn not_ready(kind: ProbeKind) -> ProbeData {
     let failing = vec!["it starts, and has not read its roles yet".to_owned()];
     match kind {
-        ProbeKind::Vip => Facts::Vip(Vip::default()),
-        _ => Facts::Apiserver(Apiserver { live: true, failing, ..Apiserver::default() }),
+        ProbeKind::Vip => ProbeData::Vip(VipStatus::default()),
+        _ => {
+            ProbeData::Apiserver(ApiserverStatus { live: true, failing_checks: failing, ..ApiserverStatus::default() })
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::Failure;
+    use defib_engine::observation::ProbeFailure;
 
     use super::*;
 
     #[test]
     fn only_a_403_just_after_a_start_is_no_refusal() {
-        let refusal = |said: &str| Seen::Unknown(Why::Unauthorized(said.to_owned()));
-        let (away, forbidden) = (Seen::Unhealthy(Failure::Refused), refusal(FORBIDDEN));
+        let refusal = |said: &str| ProbeOutcome::Unknown(UnknownCause::Unauthorized(said.to_owned()));
+        let (away, forbidden) = (ProbeOutcome::Unhealthy(ProbeFailure::Refused), refusal(FORBIDDEN));
         for kind in [ProbeKind::Apiserver, ProbeKind::Vip] {
-            let last = |answers: &[(u64, &Seen)]| {
+            let last = |answers: &[(u64, &ProbeOutcome)]| {
                 let mut starting = Starting::default();
                 answers
                     .iter()
-                    .fold(None, |_, (at_s, seen)| Some(starting.read(kind, (*seen).clone(), Tick(at_s * 1_000))))
+                    .fold(None, |_, (at_s, seen)| {
+                        Some(starting.read(kind, (*seen).clone(), MonotonicTime(at_s * 1_000)))
+                    })
                     .unwrap()
             };
-            assert_eq!(last(&[(1, &away), (2, &forbidden), (11, &forbidden)]), Seen::Healthy(not_ready(kind)));
+            assert_eq!(last(&[(1, &away), (2, &forbidden), (11, &forbidden)]), ProbeOutcome::Healthy(not_ready(kind)));
             assert_eq!(last(&[(1, &away), (12, &forbidden)]), forbidden);
             assert_eq!(last(&[(0, &forbidden), (1, &away), (2, &forbidden)]), forbidden);
             assert_eq!(last(&[(1, &away), (2, &refusal("status 401"))]), refusal("status 401"));

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use defib_config::{EtcdMetrics, Node, Ports, Talos as TalosFile};
-use defib_engine::event::Event;
-use defib_engine::observation::Facts;
+use defib_engine::event::EngineEvent;
+use defib_engine::observation::ProbeData;
 use tokio::sync::mpsc;
 
 use super::*;
@@ -27,7 +27,7 @@ pub(super) fn cluster(world: &World, apiserver: u16) -> Cluster {
         arm_unproven: Vec::new(),
         snapshots: None,
         maintenance: Vec::new(),
-        thresholds: defib_engine::threshold::Thresholds::default(),
+        thresholds: defib_engine::threshold::ThresholdOverrides::default(),
         lifeline: None,
         logs: None,
         cluster_api: None,
@@ -36,12 +36,12 @@ pub(super) fn cluster(world: &World, apiserver: u16) -> Cluster {
     }
 }
 
-fn node() -> Target {
-    Target::Node("home".to_owned(), "cp1".to_owned())
+fn node() -> ProbeTarget {
+    ProbeTarget::Node("home".to_owned(), "cp1".to_owned())
 }
 
 fn names(observer: &Observer) -> Vec<String> {
-    let name = |(target, path, kind): (Target, Path, ProbeKind)| format!("{target} {path:?} {}", kind.name());
+    let name = |(target, path, kind): (ProbeTarget, ProbePath, ProbeKind)| format!("{target} {path:?} {}", kind.name());
     observer.wishes().into_iter().map(name).collect()
 }
 
@@ -151,10 +151,10 @@ fn every_source_of_a_cluster_is_asked_of_all_its_targets() {
 async fn what_is_not_configured_or_cannot_be_read_is_unknown_by_our_own_side() {
     let world = World::new();
     let observer = Observer::new(&[cluster(&world, 1)], &[], Clock::start());
-    let elsewhere = Target::Vip("elsewhere".to_owned());
+    let elsewhere = ProbeTarget::Vip("elsewhere".to_owned());
     for (target, kind) in [(elsewhere, ProbeKind::Vip), (node(), ProbeKind::TalosServices)] {
         let observation = observer.probe(&target, kind).await;
-        assert!(matches!(observation.seen, Seen::Unknown(Why::OwnSide(_))), "{observation:?}");
+        assert!(matches!(observation.outcome, ProbeOutcome::Unknown(UnknownCause::LocalError(_))), "{observation:?}");
     }
 }
 
@@ -167,15 +167,15 @@ async fn two_callers_ask_one_after_the_other() {
     let target = node();
     let kind = ProbeKind::EtcdStatus;
     let (first, second) = tokio::join!(observer.probe(&target, kind), observer.probe(&target, kind));
-    assert_eq!(first.seen, Seen::Unhealthy(Failure::Timeout(Stage::Handshake)));
-    assert!(second.sent >= first.at);
+    assert_eq!(first.outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Handshake)));
+    assert!(second.sent_at >= first.finished_at);
     // A busy machine is late; without a deadline the request would last for minutes.
-    assert!(first.at.since(first.sent) < kind.deadline() * 10);
+    assert!(first.finished_at.since(first.sent_at) < kind.deadline() * 10);
 }
 
 struct Running {
-    wishes: mpsc::Sender<(Target, ProbeKind)>,
-    seen: mpsc::Receiver<Event>,
+    wishes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
+    seen: mpsc::Receiver<EngineEvent>,
     task: tokio::task::JoinHandle<()>,
 }
 
@@ -190,7 +190,7 @@ impl Running {
         let next = async {
             loop {
                 match self.seen.recv().await {
-                    Some(Event::Observed(observation)) if observation.kind == kind => return observation,
+                    Some(EngineEvent::Observed(observation)) if observation.kind == kind => return observation,
                     Some(_) => {}
                     None => panic!("the rounds ended"),
                 }
@@ -206,11 +206,11 @@ async fn a_silent_target_delays_no_other_and_a_wish_is_asked_at_once() {
     let (_silent, address) = listen().await;
     let (_canary, canary) = listen().await;
     let observer = Observer::new(&[cluster(&world, address.port())], &[canary], Clock::start());
-    let target = Target::Canary(canary.to_string());
+    let target = ProbeTarget::NetworkCheck(canary.to_string());
     let mut running = start(observer);
     // The probe comes on schedule, within a fifth of its 5 s. The unanswered ones have not ended by then.
     let first = running.next(ProbeKind::Canary).await;
-    assert_eq!(first.seen, Seen::Healthy(Facts::Canary));
+    assert_eq!(first.outcome, ProbeOutcome::Healthy(ProbeData::Canary));
     // The schedule alone gives at most one answer in every 4 s, so more answers prove that wishes are asked.
     let (began, mut answers) = (Instant::now(), 0);
     while answers < 3 + began.elapsed().as_secs() / 4 {
@@ -238,8 +238,8 @@ async fn a_wish_for_what_is_under_way_is_asked_right_after() {
     running.wishes.send((node(), kind)).await.unwrap();
     let first = running.next(kind).await;
     let second = running.next(kind).await;
-    assert!(first.sent < wished && second.sent >= wished, "{first:?} {second:?}");
-    defib_harness::nightly_time_limit(second.sent.since(first.at), Duration::from_millis(500));
+    assert!(first.sent_at < wished && second.sent_at >= wished, "{first:?} {second:?}");
+    defib_harness::nightly_time_limit(second.sent_at.since(first.finished_at), Duration::from_millis(500));
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@
 //!
 //! - Every watch for that kind of probe was open before the question, and has reported nothing since.
 //! - The connection of the watches answered another question a moment ago. A silent watch proves nothing.
-//! - The answer is younger than [`ProbeKind::watched_for`].
+//! - The answer is younger than [`ProbeKind::watch_validity`].
 //! - For services and containers: nothing is wrong on the node.
 //!
 //! A repeated answer keeps the time of its question, so it never passes for a fresh one before an action. Without
@@ -17,9 +17,10 @@ use std::time::Duration;
 
 use defib_base::clock::Clock;
 use defib_engine::observation::{
-    APISERVER, CONTROLLER_MANAGER, Container, Facts, Observation, Path, ProbeKind, SCHEDULER, Seen, Target,
+    APISERVER, CONTROLLER_MANAGER, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbePath,
+    ProbeTarget, SCHEDULER,
 };
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -55,11 +56,11 @@ const AGAIN: (Duration, Duration) = (Duration::from_secs(15), Duration::from_sec
 /// The watches of one machine, and the answers that they stand for.
 #[derive(Debug)]
 pub(super) struct Watched {
-    target: Target,
+    target: ProbeTarget,
     client: Arc<Talos>,
     clock: Clock,
     /// Takes the probes whose answers may have changed.
-    changes: mpsc::Sender<(Target, ProbeKind)>,
+    changes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
     known: Mutex<Known>,
 }
 
@@ -67,10 +68,10 @@ pub(super) struct Watched {
 struct Known {
     watches: BTreeMap<Source, Watch>,
     /// The newest answer of each watched kind, and when it was asked for.
-    answers: BTreeMap<ProbeKind, (Tick, Facts)>,
+    answers: BTreeMap<ProbeKind, (MonotonicTime, ProbeData)>,
     /// When the held connection last answered.
-    heard: Tick,
-    wrong_until: Tick,
+    heard: MonotonicTime,
+    wrong_until: MonotonicTime,
 }
 
 #[derive(Debug)]
@@ -78,8 +79,8 @@ struct Watch {
     line: Line,
     task: JoinHandle<()>,
     /// Since when nothing has changed. None until the stream has begun.
-    quiet_since: Arc<Mutex<Option<Tick>>>,
-    began: Tick,
+    quiet_since: Arc<Mutex<Option<MonotonicTime>>>,
+    began: MonotonicTime,
     /// It is not started again sooner than this after `began`.
     pause: Duration,
 }
@@ -87,10 +88,10 @@ struct Watch {
 impl Watched {
     /// Nothing is watched until [`Watched::tend`].
     pub(super) fn new(
-        target: Target,
+        target: ProbeTarget,
         client: Arc<Talos>,
         clock: Clock,
-        changes: mpsc::Sender<(Target, ProbeKind)>,
+        changes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
     ) -> Watched {
         Watched { target, client, clock, changes, known: Mutex::default() }
     }
@@ -99,14 +100,21 @@ impl Watched {
     pub(super) fn repeat(&self, kind: ProbeKind) -> Option<Observation> {
         let at = self.clock.tick();
         let (sent, facts) = locked(&self.known).standing(kind, at)?.clone();
-        Some(Observation { target: self.target.clone(), path: Path::Watch, kind, sent, at, seen: Seen::Healthy(facts) })
+        Some(Observation {
+            target: self.target.clone(),
+            path: ProbePath::Watch,
+            kind,
+            sent_at: sent,
+            finished_at: at,
+            outcome: ProbeOutcome::Healthy(facts),
+        })
     }
 
     /// Takes any answer of the node, also those of its API server and its etcd.
     pub(super) fn see(&self, observation: &Observation) {
         let lost = locked(&self.known).see(observation);
         if lost {
-            ProbeKind::ALL.into_iter().filter(|kind| kind.watched_for().is_some()).for_each(self.doubter());
+            ProbeKind::ALL.into_iter().filter(|kind| kind.watch_validity().is_some()).for_each(self.doubter());
         }
     }
 
@@ -115,7 +123,7 @@ impl Watched {
     pub(super) fn tend(&self) {
         let (mut known, now) = (locked(&self.known), self.clock.tick());
         let stage = known.answers.get(&ProbeKind::TalosStage);
-        let runs = matches!(stage, Some((_, Facts::TalosStage(stage))) if stage == "running");
+        let runs = matches!(stage, Some((_, ProbeData::TalosStage(stage))) if stage == "running");
         for (source, kinds) in WATCHES {
             let pause = match known.watches.get(&source) {
                 Some(watch) if runs && watch.is_open() => None,
@@ -157,31 +165,34 @@ impl Watched {
 }
 
 impl Known {
-    fn standing(&self, kind: ProbeKind, now: Tick) -> Option<&(Tick, Facts)> {
+    fn standing(&self, kind: ProbeKind, now: MonotonicTime) -> Option<&(MonotonicTime, ProbeData)> {
         let answer @ (sent, _) = self.answers.get(&kind)?;
         let pulse = ProbeKind::TalosMachine;
-        let silent = now.since(self.heard) > pulse.every() + pulse.deadline();
+        let silent = now.since(self.heard) > pulse.interval() + pulse.deadline();
         let wrong = now < self.wrong_until && matches!(kind, ProbeKind::TalosServices | ProbeKind::TalosContainers);
         let quiet = |source: &Source| {
             let watch = self.watches.get(source).filter(|watch| watch.is_open());
             watch.and_then(|watch| *locked(&watch.quiet_since)).is_some_and(|since| since + SHOWS_WITHIN <= *sent)
         };
         let unchanged = WATCHES.iter().filter(|(_, kinds)| kinds.contains(&kind)).all(|(source, _)| quiet(source));
-        (unchanged && !silent && !wrong && now.since(*sent) < kind.watched_for()?).then_some(answer)
+        (unchanged && !silent && !wrong && now.since(*sent) < kind.watch_validity()?).then_some(answer)
     }
 
     /// True if Talos has stopped answering, so that none of its answers stands any more.
     fn see(&mut self, observation: &Observation) -> bool {
-        let Observation { kind, sent, at, seen, .. } = observation;
+        let Observation { kind, sent_at: sent, finished_at: at, outcome: seen, .. } = observation;
         if is_wrong(*kind, seen) {
             self.wrong_until = *at + WRONG_FOR;
         }
         match (kind, seen) {
-            (ProbeKind::TalosMachine, Seen::Healthy(_)) => self.heard = *at,
-            (ProbeKind::TalosMachine | ProbeKind::TalosServices, Seen::Unhealthy(_) | Seen::Unknown(_)) => {
+            (ProbeKind::TalosMachine, ProbeOutcome::Healthy(_)) => self.heard = *at,
+            (
+                ProbeKind::TalosMachine | ProbeKind::TalosServices,
+                ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_),
+            ) => {
                 return !std::mem::take(&mut self.answers).is_empty();
             }
-            (_, Seen::Healthy(facts)) if kind.watched_for().is_some() => {
+            (_, ProbeOutcome::Healthy(facts)) if kind.watch_validity().is_some() => {
                 self.answers.insert(*kind, (*sent, facts.clone()));
             }
             _ => drop(self.answers.remove(kind)),
@@ -196,7 +207,7 @@ impl Watch {
     }
 
     /// The pause of the watch that follows this one. None if it is too early for that.
-    fn next_pause(&self, now: Tick) -> Option<Duration> {
+    fn next_pause(&self, now: MonotonicTime) -> Option<Duration> {
         match now.since(self.began) {
             ago if ago < self.pause => None,
             ago if ago < self.pause * 2 => Some(AGAIN.1.min(self.pause * 2)),
@@ -226,24 +237,26 @@ fn matters(source: Source, heard: Heard<'_>) -> bool {
 }
 
 /// Whether this shows a fault of the control plane. No watch reports how a service that does not run goes on.
-fn is_wrong(kind: ProbeKind, seen: &Seen) -> bool {
+fn is_wrong(kind: ProbeKind, seen: &ProbeOutcome) -> bool {
     match seen {
-        Seen::Healthy(Facts::Apiserver(server)) => !server.ready,
-        Seen::Healthy(Facts::TalosServices(all)) => {
+        ProbeOutcome::Healthy(ProbeData::Apiserver(server)) => !server.ready,
+        ProbeOutcome::Healthy(ProbeData::TalosServices(all)) => {
             SERVICES.iter().filter_map(|id| all.service(id)).any(|one| !one.is_running() || one.healthy == Some(false))
         }
-        Seen::Healthy(Facts::TalosContainers(all)) => [APISERVER, CONTROLLER_MANAGER, SCHEDULER].iter().any(|name| {
-            let own = || all.iter().filter(|one: &&Container| one.name == *name);
-            own().next().is_some() && !own().any(|one| one.running)
-        }),
-        Seen::Unhealthy(_) => matches!(kind, ProbeKind::Apiserver | ProbeKind::EtcdStatus),
-        Seen::Healthy(_) | Seen::Unknown(_) => false,
+        ProbeOutcome::Healthy(ProbeData::TalosContainers(all)) => {
+            [APISERVER, CONTROLLER_MANAGER, SCHEDULER].iter().any(|name| {
+                let own = || all.iter().filter(|one: &&PodContainer| one.name == *name);
+                own().next().is_some() && !own().any(|one| one.running)
+            })
+        }
+        ProbeOutcome::Unhealthy(_) => matches!(kind, ProbeKind::Apiserver | ProbeKind::EtcdStatus),
+        ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::Failure;
+    use defib_engine::observation::ProbeFailure;
     use defib_engine::observation::ProbeKind::{
         Apiserver, TalosContainers, TalosDmesg, TalosIdentity, TalosMachine, TalosServices, TalosStage,
     };
@@ -255,7 +268,7 @@ mod tests {
 
     fn watch(pause: Duration) -> Watch {
         let (line, task) = (OnDisconnect::default().line(), tokio::spawn(std::future::pending()));
-        Watch { line, task, quiet_since: Arc::new(Mutex::new(Some(Tick(0)))), began: Tick(0), pause }
+        Watch { line, task, quiet_since: Arc::new(Mutex::new(Some(MonotonicTime(0)))), began: MonotonicTime(0), pause }
     }
 
     impl Known {
@@ -268,16 +281,16 @@ mod tests {
         }
 
         fn answers_at(&mut self, second: u64, kind: ProbeKind) {
-            self.sees_at(second, kind, Seen::Healthy(kind.empty_facts()));
+            self.sees_at(second, kind, ProbeOutcome::Healthy(kind.empty_facts()));
         }
 
-        fn sees_at(&mut self, second: u64, kind: ProbeKind, seen: Seen) -> bool {
-            let (target, at) = (Target::Node("prod".to_owned(), "cp1".to_owned()), Tick(second * 1_000));
-            self.see(&Observation { target, path: Path::Talos, kind, sent: at, at, seen })
+        fn sees_at(&mut self, second: u64, kind: ProbeKind, seen: ProbeOutcome) -> bool {
+            let (target, at) = (ProbeTarget::Node("prod".to_owned(), "cp1".to_owned()), MonotonicTime(second * 1_000));
+            self.see(&Observation { target, path: ProbePath::Talos, kind, sent_at: at, finished_at: at, outcome: seen })
         }
 
         fn asks_at(&self, second: u64) -> Vec<ProbeKind> {
-            ALL.into_iter().filter(|kind| self.standing(*kind, Tick(second * 1_000)).is_none()).collect()
+            ALL.into_iter().filter(|kind| self.standing(*kind, MonotonicTime(second * 1_000)).is_none()).collect()
         }
     }
 
@@ -285,7 +298,7 @@ mod tests {
     fn every_kind_that_may_be_repeated_has_a_watch() {
         for kind in ProbeKind::ALL {
             assert_eq!(
-                kind.watched_for().is_some(),
+                kind.watch_validity().is_some(),
                 WATCHES.iter().any(|(_, kinds)| kinds.contains(&kind)),
                 "{kind:?}"
             );
@@ -296,7 +309,7 @@ mod tests {
     async fn an_answer_stands_with_the_time_of_its_question_until_it_is_old() {
         let mut known = Known::quiet();
         known.answers_at(60, TalosMachine);
-        assert_eq!(known.standing(TalosStage, Tick(64_000)).unwrap().0, Tick(5_000));
+        assert_eq!(known.standing(TalosStage, MonotonicTime(64_000)).unwrap().0, MonotonicTime(5_000));
         assert_eq!(known.asks_at(64), []);
         assert_eq!(known.asks_at(65), [TalosServices, TalosContainers]);
     }
@@ -304,7 +317,7 @@ mod tests {
     #[tokio::test]
     async fn a_change_is_asked_for_until_an_answer_must_show_it() {
         let mut known = Known::quiet();
-        *locked(&known.watches[&Source::RuntimeLog].quiet_since) = Some(Tick(7_000));
+        *locked(&known.watches[&Source::RuntimeLog].quiet_since) = Some(MonotonicTime(7_000));
         known.answers_at(7, TalosContainers);
         assert_eq!(known.asks_at(12), [TalosContainers]);
         known.answers_at(12, TalosContainers);
@@ -318,15 +331,15 @@ mod tests {
         known.watches[&Source::Addresses].line.let_go();
         *locked(&known.watches[&Source::Stage].quiet_since) = None;
         assert_eq!(known.asks_at(6), [TalosStage, TalosIdentity]);
-        assert!(known.sees_at(7, TalosMachine, Seen::Unhealthy(Failure::Refused)));
+        assert!(known.sees_at(7, TalosMachine, ProbeOutcome::Unhealthy(ProbeFailure::Refused)));
         assert_eq!(known.asks_at(7), ALL);
     }
 
     #[tokio::test]
     async fn while_something_is_wrong_services_and_containers_are_asked_in_every_round() {
-        let dead = Container { name: SCHEDULER.to_owned(), ..Container::default() };
-        let dead = Seen::Healthy(Facts::TalosContainers(vec![dead]));
-        for (kind, seen) in [(Apiserver, Seen::Unhealthy(Failure::Refused)), (TalosContainers, dead)] {
+        let dead = PodContainer { name: SCHEDULER.to_owned(), ..PodContainer::default() };
+        let dead = ProbeOutcome::Healthy(ProbeData::TalosContainers(vec![dead]));
+        for (kind, seen) in [(Apiserver, ProbeOutcome::Unhealthy(ProbeFailure::Refused)), (TalosContainers, dead)] {
             let mut known = Known::quiet();
             known.sees_at(6, kind, seen);
             assert_eq!(known.asks_at(11), [TalosServices, TalosContainers]);
@@ -337,7 +350,7 @@ mod tests {
     #[tokio::test]
     async fn a_watch_that_ends_early_is_started_ever_more_rarely() {
         let next = |pause_s, second: u64| {
-            watch(Duration::from_secs(pause_s)).next_pause(Tick(second * 1_000)).map(|pause| pause.as_secs())
+            watch(Duration::from_secs(pause_s)).next_pause(MonotonicTime(second * 1_000)).map(|pause| pause.as_secs())
         };
         assert_eq!(
             [next(15, 14), next(15, 15), next(900, 905), next(900, 3_600)],

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_config::Schedule;
-use defib_engine::observation::{Snapshot, Snapshots};
+use defib_engine::observation::{SnapshotInfo, SnapshotStatus};
 use defib_engine::time::UnixMs;
 
 /// A folder with more entries than this is somebody else's.
@@ -55,13 +55,13 @@ impl SnapshotFolder {
     ///
     /// # Errors
     /// The folder is there and cannot be read; one that is not there holds nothing.
-    pub fn look(&self) -> io::Result<Snapshots> {
+    pub fn look(&self) -> io::Result<SnapshotStatus> {
         let newest = match self.files()?.into_iter().rfind(|file| file.whole) {
-            Some(file) => Some(Snapshot { at: file.at, bytes: file.path.metadata()?.len() }),
+            Some(file) => Some(SnapshotInfo { taken_at: file.at, bytes: file.path.metadata()?.len() }),
             None => None,
         };
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Ok(Snapshots { every: self.schedule.every, newest, failed })
+        Ok(SnapshotStatus { interval: self.schedule.every, newest, last_error: failed })
     }
 
     /// How the last attempt ended; none: well.
@@ -191,7 +191,7 @@ mod tests {
         }
         others.iter().for_each(|name| std::fs::write(made.join(name), "").unwrap());
         let newest = snapshots.look().unwrap().newest.unwrap();
-        assert_eq!((newest.at, newest.bytes), (UnixMs(NOW.0 - 100_000), 4));
+        assert_eq!((newest.taken_at, newest.bytes), (UnixMs(NOW.0 - 100_000), 4));
         assert_eq!((snapshots.prune().unwrap(), snapshots.prune().unwrap()), (1, 0));
         let left: Vec<_> = names(&made).into_iter().filter(|name| !others.contains(&name.as_str())).collect();
         assert_eq!(left, ["prod-2026-11-24T03-56-01Z.db", "prod-2026-11-24T03-57-41Z.db"]);
@@ -217,8 +217,8 @@ mod tests {
         assert!(snapshots(&file, "prod", 2).look().is_err() && snapshots(&file, "prod", 2).next(NOW).is_err());
         let good = snapshots(folder.path(), "prod", 2);
         good.ended(Some("no member answers".to_owned()));
-        assert_eq!(good.look().unwrap().failed.as_deref(), Some("no member answers"));
+        assert_eq!(good.look().unwrap().last_error.as_deref(), Some("no member answers"));
         good.ended(None);
-        assert_eq!(good.look().unwrap().failed, None);
+        assert_eq!(good.look().unwrap().last_error, None);
     }
 }

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 use defib_base::yaml::{self, SourcePosition, YamlError, YamlErrors};
 use defib_engine::action::ActionClass;
-use defib_engine::finding::{Class, Layer};
+use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::playbook::Playbook;
 
 pub use read::too_short;
@@ -92,7 +92,7 @@ impl Sheet {
 }
 
 fn is_shipped(playbook: &Playbook) -> bool {
-    shipped(&playbook.name) == Some(&playbook.text)
+    shipped(&playbook.name) == Some(&playbook.source)
 }
 
 /// Loads the shipped playbooks (name, text) and those of the folder. A file in the folder replaces the shipped playbook
@@ -173,14 +173,14 @@ fn sheets(shipped: &[(&str, &str)], recorded: bool, files: &[PathBuf]) -> Result
 /// The order if several playbooks could run. The gentler action comes first. Findings that hurt service come before
 /// risks. Then the deeper layer comes first, because its repair also helps the layers above. Playbooks that change
 /// nothing come last, so that they never delay a repair.
-fn order(playbook: &Playbook) -> (bool, ActionClass, u8, Layer) {
-    let finding = playbook.when.finding;
+fn order(playbook: &Playbook) -> (bool, ActionClass, u8, StackLayer) {
+    let finding = playbook.trigger.finding;
     let severity = match finding.class {
-        Class::Outage | Class::Degraded(_) => 0,
-        Class::Risk => 1,
-        Class::Advice => 2,
+        Severity::Outage | Severity::Degraded(_) => 0,
+        Severity::Risk => 1,
+        Severity::Advice => 2,
     };
-    (playbook.only_tells(), playbook.class(), severity, finding.layer())
+    (playbook.is_read_only(), playbook.class(), severity, finding.layer())
 }
 
 /// A warning about everything in the folder that is not read as a playbook; none if all of it is read.

@@ -6,47 +6,62 @@
 //! playbook is unproven.
 
 use defib_engine::playbook::Playbook;
-use defib_engine::proof::Proof;
+use defib_engine::proof::PlaybookProof;
 
 use super::read::RENAMED;
 use super::shipped;
 
 /// Every shipped playbook with a proof.
-const KNOWN: &[(&str, Proof)] = &[
+const KNOWN: &[(&str, PlaybookProof)] = &[
     (
         "restart-kubelet",
-        Proof::Drilled { test: "drill::back_off", often: "10 times in a row, and once in every `make test-lab`" },
+        PlaybookProof::LabTested {
+            test: "drill::back_off",
+            success_rate: "10 times in a row, and once in every `make test-lab`",
+        },
     ),
     (
         "restart-apiserver",
-        Proof::Drilled { test: "playbooks::a_hung_api_server_is_restarted", often: "once in every `make test-lab`" },
+        PlaybookProof::LabTested {
+            test: "playbooks::a_hung_api_server_is_restarted",
+            success_rate: "once in every `make test-lab`",
+        },
     ),
     (
         "release-vip",
-        Proof::Drilled {
+        PlaybookProof::LabTested {
             test: "talos::real_nodes_stay_healthy_and_are_repaired",
-            often: "once in every `make test-lab`, on real Talos",
+            success_rate: "once in every `make test-lab`, on real Talos",
         },
     ),
     (
         "reclaim-space",
-        Proof::Drilled { test: "space::a_full_etcd_takes_writes_again", often: "once in every `make test-lab`" },
+        PlaybookProof::LabTested {
+            test: "space::a_full_etcd_takes_writes_again",
+            success_rate: "once in every `make test-lab`",
+        },
     ),
     (
         "replace-corrupt-member",
-        Proof::Drilled {
+        PlaybookProof::LabTested {
             test: "replace::a_corrupt_member_joins_anew_by_a_persons_word",
-            often: "once in every `make test-lab`",
+            success_rate: "once in every `make test-lab`",
         },
     ),
-    ("prioritise-control-plane", Proof::Drilled { test: "drill::host_starved", often: BENEATH }),
-    ("resume-vm", Proof::Drilled { test: "proxmox::a_machine_that_stands_still_is_woken", often: BENEATH }),
-    ("revive-vm", Proof::Drilled { test: "proxmox::a_machine_that_crashed_is_started", often: BENEATH }),
+    ("prioritise-control-plane", PlaybookProof::LabTested { test: "drill::host_starved", success_rate: BENEATH }),
+    (
+        "resume-vm",
+        PlaybookProof::LabTested { test: "proxmox::a_machine_that_stands_still_is_woken", success_rate: BENEATH },
+    ),
+    (
+        "revive-vm",
+        PlaybookProof::LabTested { test: "proxmox::a_machine_that_crashed_is_started", success_rate: BENEATH },
+    ),
     (
         "reset-frozen-vm",
-        Proof::Drilled {
+        PlaybookProof::LabTested {
             test: "drill::incident_a",
-            often: "10 times in a row, and once in every `make nightly`, on a stand-in for Proxmox VE",
+            success_rate: "10 times in a row, and once in every `make nightly`, on a stand-in for Proxmox VE",
         },
     ),
 ];
@@ -55,7 +70,7 @@ const KNOWN: &[(&str, Proof)] = &[
 const BENEATH: &str = "once in every `make test-lab`, on a stand-in for Proxmox VE";
 
 /// The proof that this playbook works. Changes to its comments do not matter.
-pub(super) fn of(playbook: &Playbook, text: &str) -> Proof {
+pub(super) fn of(playbook: &Playbook, text: &str) -> PlaybookProof {
     let name = playbook.name.as_str();
     let known = KNOWN.iter().find(|(known, _)| *known == name).map(|(_, proof)| *proof);
     let same = shipped(name).is_some_and(|shipped| rules(shipped).eq(rules(text)));

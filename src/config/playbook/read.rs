@@ -20,15 +20,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use defib_base::yaml::{self, SourcePosition, YamlErrors, YamlMap, YamlNode, YamlReader, YamlValue};
-use defib_engine::action::{self, Action, ActionClass, Shape};
+use defib_engine::action::{self, Action, ActionClass, ActionSyntax};
 use defib_engine::check;
-use defib_engine::diagnosis::{self, Rule};
-use defib_engine::limit::{Limit, Limits};
+use defib_engine::diagnosis::{self, DiagnosisRule};
+use defib_engine::limit::{PlaybookLimits, RateLimit};
 use defib_engine::observation::ProbeKind;
-use defib_engine::playbook::{Playbook, Requirement, Verify, When};
-use defib_engine::proof::Proof;
-use defib_engine::threshold::Thresholds;
-use defib_engine::time::Human;
+use defib_engine::playbook::{Playbook, PlaybookTrigger, RequiredCheck, Verification};
+use defib_engine::proof::PlaybookProof;
+use defib_engine::threshold::ThresholdOverrides;
+use defib_engine::time::HumanDuration;
 
 use super::{Sheet, proven};
 
@@ -56,7 +56,7 @@ pub fn parse(file: &Path, text: &str) -> Result<Playbook, YamlErrors> {
 pub(super) fn sheet(file: &Path, text: &str, recorded: bool) -> Result<Sheet, YamlErrors> {
     let walk = YamlReader::new(file, text);
     let sheet = document(&walk, recorded).map(|(playbook, finding, on_failure)| Sheet {
-        playbook: Playbook { proof: proven::of(&playbook, text), text: text.to_owned(), ..playbook },
+        playbook: Playbook { proof: proven::of(&playbook, text), source: text.to_owned(), ..playbook },
         file: file.to_owned(),
         finding,
         on_failure,
@@ -85,7 +85,7 @@ fn renamed(mut root: YamlNode) -> YamlNode {
 #[must_use]
 pub fn outdated(playbook: &Playbook) -> Option<String> {
     let (old, new) = RENAMED;
-    let root = yaml::parse(&YamlReader::new(Path::new(&playbook.name), &playbook.text))?;
+    let root = yaml::parse(&YamlReader::new(Path::new(&playbook.name), &playbook.source))?;
     let YamlValue::Map(entries) = &root.value else { return None };
     let line = entries.iter().find(|entry| entry.key == old)?.position.line;
     let name = &playbook.name;
@@ -115,10 +115,21 @@ fn document(walk: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, SourcePo
             }
         }
         let (name, when, steps) = (name?, when?, steps?);
-        let (limits, verify) = (Limits::NONE, Verify::NOTHING);
-        let (veto, on_failure, proof, text) = (Duration::ZERO, None, Proof::Harmless, String::new());
-        let playbook =
-            Playbook { name, when, require, limits, veto, steps, verify, on_failure, proof, text, repairs: None };
+        let (limits, verify) = (PlaybookLimits::NONE, Verification::NONE);
+        let (veto, on_failure, proof, text) = (Duration::ZERO, None, PlaybookProof::Harmless, String::new());
+        let playbook = Playbook {
+            name,
+            trigger: when,
+            requirements: require,
+            limits,
+            veto_window: veto,
+            steps,
+            verify,
+            on_failure,
+            proof,
+            source: text,
+            repairs: None,
+        };
         let place = when_node.map_or(root.position, |node| node.position);
         return Some((playbook, place, root.position));
     }
@@ -135,7 +146,7 @@ fn document(walk: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, SourcePo
     if let (Some(steps), Some((verify, within))) = (&steps, &verify)
         && !recorded
     {
-        too_short(steps, verify, &Thresholds::default()).into_iter().for_each(|why| walk.error(*within, why));
+        too_short(steps, verify, &ThresholdOverrides::default()).into_iter().for_each(|why| walk.error(*within, why));
     }
     let steps = steps?;
     let disruptive = steps.iter().any(|step| step.class() >= ActionClass::Disruptive);
@@ -145,35 +156,46 @@ fn document(walk: &YamlReader<'_>, recorded: bool) -> Option<(Playbook, SourcePo
         None => Duration::ZERO,
     };
     let (name, when, limits, verify) = (name?, when?, limits?.0, verify?.0);
-    let (proof, text) = (Proof::default(), String::new());
-    let playbook =
-        Playbook { name, when, require, limits, veto, steps, verify, on_failure, proof, text, repairs: None };
+    let (proof, text) = (PlaybookProof::default(), String::new());
+    let playbook = Playbook {
+        name,
+        trigger: when,
+        requirements: require,
+        limits,
+        veto_window: veto,
+        steps,
+        verify,
+        on_failure,
+        proof,
+        source: text,
+        repairs: None,
+    };
     let place = |node: Option<&YamlNode>| node.map_or(root.position, |node| node.position);
     Some((playbook, place(when_node), place(on_failure_node)))
 }
 
 /// Why a run could start while the last one is still being verified.
-fn too_soon(limits: &Limits, verify: &Verify) -> Option<String> {
-    let (pause, judged) = (limits.cooldown, verify.at_most());
+fn too_soon(limits: &PlaybookLimits, verify: &Verification) -> Option<String> {
+    let (pause, judged) = (limits.cooldown, verify.max_duration());
     (pause < judged).then(|| {
         format!(
             "cooldown {} is shorter than {}, verify's within and steady-for: a run could follow one still judged",
-            Human(pause),
-            Human(judged)
+            HumanDuration(pause),
+            HumanDuration(judged)
         )
     })
 }
 
 /// Why the limit of one node could never be reached.
-fn too_many(per_node: &Limit, per_cluster: &Limit) -> Option<String> {
+fn too_many(per_node: &RateLimit, per_cluster: &RateLimit) -> Option<String> {
     let (node, cluster) = (per_node.count, per_cluster.count);
     (node > cluster).then(|| format!("per-node allows {node} runs, per-cluster only {cluster}"))
 }
 
 /// What the lint says about a playbook's figures with these thresholds. A file with such figures would be refused.
 #[must_use]
-pub fn misfits(playbook: &Playbook, thresholds: &Thresholds) -> Vec<String> {
-    if playbook.only_tells() {
+pub fn misfits(playbook: &Playbook, thresholds: &ThresholdOverrides) -> Vec<String> {
+    if playbook.is_read_only() {
         return Vec::new();
     }
     let Playbook { limits, verify, steps, .. } = playbook;
@@ -185,30 +207,30 @@ pub fn misfits(playbook: &Playbook, thresholds: &Thresholds) -> Vec<String> {
 /// stays valid, so these times never grow.
 fn seen_within(kind: ProbeKind) -> Duration {
     match kind {
-        ProbeKind::TalosMachine => kind.every() / 2,
+        ProbeKind::TalosMachine => kind.interval() / 2,
         // A watch reports a change at once.
         ProbeKind::TalosIdentity => Duration::ZERO,
-        _ => kind.every(),
+        _ => kind.interval(),
     }
 }
 
 /// Why a verification ends before defib can see that the action worked. Such a verification would always fail.
-pub fn too_short(steps: &[Action], verify: &Verify, thresholds: &Thresholds) -> Option<String> {
-    let slowest = steps.iter().max_by_key(|step| step.settles_within())?;
-    let seen = |rule: &&'static Rule| {
-        let read_every = rule.reads.iter().map(|kind| seen_within(*kind)).max().unwrap_or_default();
+pub fn too_short(steps: &[Action], verify: &Verification, thresholds: &ThresholdOverrides) -> Option<String> {
+    let slowest = steps.iter().max_by_key(|step| step.settle_time())?;
+    let seen = |rule: &&'static DiagnosisRule| {
+        let read_every = rule.probe_kinds.iter().map(|kind| seen_within(*kind)).max().unwrap_or_default();
         (rule.name, thresholds.timing(rule.name, rule.timing).close_after + read_every)
     };
     let (slow, seen) = verify.cleared.iter().map(seen).max_by_key(|(_, seen)| *seen)?;
-    let least = slowest.settles_within() + seen;
+    let least = slowest.settle_time() + seen;
     (verify.within < least).then(|| {
         format!(
             "within {} is shorter than {}: {slowest} takes {} to work, and {} {} to be seen gone",
-            Human(verify.within),
-            Human(least),
-            Human(slowest.settles_within()),
+            HumanDuration(verify.within),
+            HumanDuration(least),
+            HumanDuration(slowest.settle_time()),
             slow,
-            Human(seen)
+            HumanDuration(seen)
         )
     })
 }
@@ -221,21 +243,21 @@ fn veto(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
     }
     let veto = walk.parse_duration(node.position, text, "veto")?;
     if veto > VETO_MAX {
-        walk.error(node.position, format!("veto {} is longer than {}", Human(veto), Human(VETO_MAX)));
+        walk.error(node.position, format!("veto {} is longer than {}", HumanDuration(veto), HumanDuration(VETO_MAX)));
         return None;
     }
     Some(veto)
 }
 
-fn when(walk: &YamlReader<'_>, node: &YamlNode) -> Option<When> {
+fn when(walk: &YamlReader<'_>, node: &YamlNode) -> Option<PlaybookTrigger> {
     let map = walk.map(node, "when", &["finding", "for"])?;
     let finding = walk.required(&map, "finding").and_then(|node| finding(walk, node, "finding"));
     let for_ = required_duration(walk, &map, "for");
-    Some(When { finding: finding?, for_: for_?.0 })
+    Some(PlaybookTrigger { finding: finding?, open_for: for_?.0 })
 }
 
 /// One finding, or a list of them; empty if none could be read.
-fn cleared(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static Rule> {
+fn cleared(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static DiagnosisRule> {
     let nodes = if let YamlValue::List(items) = &node.value { items.as_slice() } else { std::slice::from_ref(node) };
     if nodes.is_empty() || nodes.len() > CLEARED_MAX {
         walk.error(node.position, format!("cleared names 1 to {CLEARED_MAX} findings"));
@@ -246,12 +268,12 @@ fn cleared(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<&'static Rule> {
     read.into_iter().map(|(rule, _)| rule).collect()
 }
 
-fn finding(walk: &YamlReader<'_>, node: &YamlNode, key: &str) -> Option<&'static Rule> {
-    let names = diagnosis::ALL.iter().map(|rule| rule.name);
-    walk.keyword(node.position, walk.text(node, key)?, "finding", diagnosis::rule, names)
+fn finding(walk: &YamlReader<'_>, node: &YamlNode, key: &str) -> Option<&'static DiagnosisRule> {
+    let names = diagnosis::ALL_RULES.iter().map(|rule| rule.name);
+    walk.keyword(node.position, walk.text(node, key)?, "finding", diagnosis::find_rule, names)
 }
 
-fn require(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<Requirement> {
+fn require(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<RequiredCheck> {
     let items = walk.list(node, "require").unwrap_or_default();
     if items.len() > REQUIRE_MAX {
         walk.error(node.position, format!("{} requirements are more than {REQUIRE_MAX}", items.len()));
@@ -262,10 +284,10 @@ fn require(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<Requirement> {
     read.into_iter().map(|(requirement, _)| requirement).collect()
 }
 
-fn requirement(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Requirement> {
+fn requirement(walk: &YamlReader<'_>, node: &YamlNode) -> Option<RequiredCheck> {
     let (name, place, figure) = named(walk, node, "a requirement", "name or name: duration")?;
     let names = check::REQUIREMENTS.iter().map(|check| check.name);
-    let check = walk.keyword(place, name, "check", check::requirement, names)?;
+    let check = walk.keyword(place, name, "check", check::find_requirement, names)?;
     let duration = match (check.takes_duration, figure) {
         (false, None) => None,
         (true, Some(figure)) => Some(walk.duration(figure, name)?),
@@ -278,7 +300,7 @@ fn requirement(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Requirement> {
             return None;
         }
     };
-    Some(Requirement { check, duration })
+    Some(RequiredCheck { check, duration })
 }
 
 /// `name`, or `name: value`: a map of one key.
@@ -308,7 +330,7 @@ fn named<'n>(
 }
 
 /// The limits, and the place of the cooldown.
-fn limits(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Limits, SourcePosition)> {
+fn limits(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(PlaybookLimits, SourcePosition)> {
     let map = walk.map(node, "limits", &["per-node", "per-cluster", "cooldown"])?;
     let limit = |key| walk.required(&map, key).and_then(|node| Some((walk.limit(node, key)?, node.position)));
     let (per_node, per_cluster) = (limit("per-node"), limit("per-cluster"));
@@ -316,7 +338,7 @@ fn limits(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Limits, SourcePosit
     let ((per_node, place), (per_cluster, _)) = (per_node?, per_cluster?);
     too_many(&per_node, &per_cluster).into_iter().for_each(|why| walk.error(place, why));
     let (cooldown, place) = cooldown?;
-    Some((Limits { per_node, per_cluster, cooldown }, place))
+    Some((PlaybookLimits { per_node, per_cluster, cooldown }, place))
 }
 
 /// The figures of a playbook that [`set`] changes.
@@ -334,8 +356,8 @@ pub fn set(playbook: &mut Playbook, key: &str, value: &str) -> Result<(), YamlEr
             "per-node" => playbook.limits.per_node = walk.limit(&node, key)?,
             "per-cluster" => playbook.limits.per_cluster = walk.limit(&node, key)?,
             "cooldown" => playbook.limits.cooldown = walk.duration(&node, key)?,
-            "for" => playbook.when.for_ = walk.duration(&node, key)?,
-            "veto" => playbook.veto = veto(&walk, &node)?,
+            "for" => playbook.trigger.open_for = walk.duration(&node, key)?,
+            "veto" => playbook.veto_window = veto(&walk, &node)?,
             _ => walk.error(node.position, format!("no figure {key}; there are {}", SETTABLE.join(", "))),
         }
         Some(())
@@ -363,46 +385,46 @@ fn steps(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Action>> {
 
 fn step(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Action> {
     let (name, place, detail) = named(walk, node, "a step", "action or action: details")?;
-    let names = action::FORMS.iter().map(|form| form.name);
-    let form = walk.keyword(place, name, "action", action::form, names)?;
-    match (&form.shape, detail) {
-        (Shape::Plain(action), None) => Some(action.clone()),
-        (Shape::Plain(_), Some(detail)) => {
+    let names = action::ACTION_SPECS.iter().map(|form| form.name);
+    let form = walk.keyword(place, name, "action", action::find_action_spec, names)?;
+    match (&form.syntax, detail) {
+        (ActionSyntax::NoArgs(action), None) => Some(action.clone()),
+        (ActionSyntax::NoArgs(_), Some(detail)) => {
             walk.error(detail.position, format!("action {name} takes no details"));
             None
         }
-        (Shape::Timed(_), None) => {
+        (ActionSyntax::WithDeadline(_), None) => {
             walk.error(place, format!("action {name} needs {{ deadline: … }}"));
             None
         }
-        (Shape::Timed(make), Some(detail)) => {
+        (ActionSyntax::WithDeadline(make), Some(detail)) => {
             let map = walk.map(detail, form.name, &["deadline"])?;
             Some(make(required_duration(walk, &map, "deadline")?.0))
         }
-        (Shape::With(wanted), None) => {
+        (ActionSyntax::WithParameter(wanted), None) => {
             walk.error(place, format!("action {name} needs {{ {}: …, deadline: … }}", wanted.key));
             None
         }
-        (Shape::With(wanted), Some(detail)) => {
+        (ActionSyntax::WithParameter(wanted), Some(detail)) => {
             let map = walk.map(detail, form.name, &[wanted.key, "deadline"])?;
             let word = walk.required(&map, wanted.key).and_then(|node| {
-                let find = |text: &str| wanted.words.iter().copied().find(|word| *word == text);
+                let find = |text: &str| wanted.allowed_values.iter().copied().find(|word| *word == text);
                 walk.keyword(
                     node.position,
                     walk.text(node, wanted.key)?,
                     wanted.key,
                     find,
-                    wanted.words.iter().copied(),
+                    wanted.allowed_values.iter().copied(),
                 )
             });
             let deadline = required_duration(walk, &map, "deadline");
-            (wanted.make)(word?, deadline?.0)
+            (wanted.build)(word?, deadline?.0)
         }
     }
 }
 
 /// The verification, and the place of its `within`.
-fn verify(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Verify, SourcePosition)> {
+fn verify(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Verification, SourcePosition)> {
     let map = walk.map(node, "verify", &["cleared", "within", "steady-for"])?;
     let cleared = walk.required(&map, "cleared").map(|node| cleared(walk, node));
     let within = required_duration(walk, &map, "within");
@@ -410,10 +432,10 @@ fn verify(walk: &YamlReader<'_>, node: &YamlNode) -> Option<(Verify, SourcePosit
     if let Some((within, place)) = within
         && within < WITHIN_MIN
     {
-        walk.error(place, format!("within {} is shorter than {}", Human(within), Human(WITHIN_MIN)));
+        walk.error(place, format!("within {} is shorter than {}", HumanDuration(within), HumanDuration(WITHIN_MIN)));
     }
     let (within, place) = within?;
-    Some((Verify { cleared: cleared?, within, steady_for: steady_for?.0 }, place))
+    Some((Verification { cleared: cleared?, within, steady_for: steady_for?.0 }, place))
 }
 
 fn required_duration(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<(Duration, SourcePosition)> {

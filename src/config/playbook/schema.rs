@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use defib_base::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
-use defib_engine::action::{Detail, FORMS, Form, Shape};
-use defib_engine::check::{Check, REQUIREMENTS};
+use defib_engine::action::{ACTION_SPECS, ActionParameter, ActionSpec, ActionSyntax};
+use defib_engine::check::{REQUIREMENTS, SafetyCheck};
 use defib_engine::diagnosis;
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ use super::read::{CLEARED_MAX, KEYS, RENAMED, REQUIRE_MAX, STEPS_MAX, VETO};
 /// The schema, as JSON Schema 2020-12.
 #[must_use]
 pub fn schema() -> Value {
-    let findings: Vec<&str> = diagnosis::ALL.iter().map(|rule| rule.name).collect();
+    let findings: Vec<&str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
     let required: Vec<&str> =
         KEYS.into_iter().filter(|key| !["require", "limits", "veto", "verify", "on-failure"].contains(key)).collect();
     json!({
@@ -60,7 +60,7 @@ pub fn schema() -> Value {
                 "type": "array",
                 "minItems": 1,
                 "maxItems": STEPS_MAX,
-                "items": { "anyOf": FORMS.iter().map(step).collect::<Vec<_>>() },
+                "items": { "anyOf": ACTION_SPECS.iter().map(step).collect::<Vec<_>>() },
             },
             "verify": verify(),
             "on-failure": {
@@ -120,26 +120,26 @@ fn text(pattern: &str, description: &str) -> Value {
     json!({ "type": "string", "pattern": pattern, "description": description })
 }
 
-fn requirement(check: &Check) -> Value {
+fn requirement(check: &SafetyCheck) -> Value {
     if check.takes_duration {
-        named(check.name, check.meaning, &json!({ "$ref": "#/$defs/duration" }))
+        named(check.name, check.description, &json!({ "$ref": "#/$defs/duration" }))
     } else {
-        json!({ "const": check.name, "description": check.meaning })
+        json!({ "const": check.name, "description": check.description })
     }
 }
 
-fn step(form: &Form) -> Value {
-    match &form.shape {
-        Shape::Plain(_) => json!({ "const": form.name, "description": form.meaning }),
-        Shape::Timed(_) => timed(form, None),
-        Shape::With(detail) => timed(form, Some(detail)),
+fn step(form: &ActionSpec) -> Value {
+    match &form.syntax {
+        ActionSyntax::NoArgs(_) => json!({ "const": form.name, "description": form.description }),
+        ActionSyntax::WithDeadline(_) => timed(form, None),
+        ActionSyntax::WithParameter(detail) => timed(form, Some(detail)),
     }
 }
 
 /// A step with a deadline, and with its second key if it has one.
-fn timed(form: &Form, word: Option<&Detail>) -> Value {
+fn timed(form: &ActionSpec, word: Option<&ActionParameter>) -> Value {
     let deadline = json!({ "$ref": "#/$defs/duration", "description": "how long the call may take" });
-    let word = word.map(|word| (word.key, json!({ "enum": word.words })));
+    let word = word.map(|word| (word.key, json!({ "enum": word.allowed_values })));
     let (required, properties): (Vec<_>, BTreeMap<_, _>) =
         word.into_iter().chain([("deadline", deadline)]).map(|(key, value)| (key, (key, value))).unzip();
     let behind = json!({
@@ -148,7 +148,7 @@ fn timed(form: &Form, word: Option<&Detail>) -> Value {
         "required": required,
         "properties": properties,
     });
-    named(form.name, form.meaning, &behind)
+    named(form.name, form.description, &behind)
 }
 
 /// A map with the single key `name`.

@@ -18,7 +18,7 @@ pub(super) fn problems(sheets: &[Sheet], whole: bool, steps_back: impl Fn(&Sheet
     let all = || sheets.iter().map(|sheet| &sheet.playbook);
     let mut problems = Vec::new();
     let mut problem = |sheet: &Sheet, place: SourcePosition, text: String| {
-        problems.push(YamlError::at(&sheet.file, &sheet.playbook.text, place, text));
+        problems.push(YamlError::at(&sheet.file, &sheet.playbook.source, place, text));
     };
     let named = |name: &str| sheets.iter().find(|sheet| sheet.playbook.name == name);
     for sheet in sheets {
@@ -50,7 +50,7 @@ pub(super) fn problems(sheets: &[Sheet], whole: bool, steps_back: impl Fn(&Sheet
             let text = format!(
                 "{own} and {other} both answer {}, and nothing says which comes first; make one the other's `on-failure`, or \
                  name this one {other} to replace it",
-                sheet.playbook.when.finding.name
+                sheet.playbook.trigger.finding.name
             );
             problem(sheet, sheet.finding, text);
         }
@@ -68,16 +68,16 @@ pub fn preferred<'a>(all: &'a [Playbook], playbook: &'a Playbook) -> Option<&'a 
 /// Whether both answer one finding, and neither follows the other.
 fn rivals<'a>(all: impl Iterator<Item = &'a Playbook> + Clone, one: &'a Playbook, other: &'a Playbook) -> bool {
     let leads = |from, to: &Playbook| levels(all.clone(), from).contains(&to.name.as_str());
-    let same = one.when.finding.name == other.when.finding.name;
-    same && !one.only_by_hand() && !other.only_by_hand() && !leads(one, other) && !leads(other, one)
+    let same = one.trigger.finding.name == other.trigger.finding.name;
+    same && !one.is_manual_only() && !other.is_manual_only() && !leads(one, other) && !leads(other, one)
 }
 
 /// Why the next level could never be reached, or should not be.
 fn impossible(playbook: &Playbook, next: &Playbook) -> Option<String> {
-    if next.only_by_hand() {
+    if next.is_manual_only() {
         return Some(format!("an impossible escalation: {} erases, and only a person begins it", next.name));
     }
-    let answers = next.when.finding.name;
+    let answers = next.trigger.finding.name;
     let left: Vec<&str> = playbook.verify.cleared.iter().map(|rule| rule.name).collect();
     if !left.contains(&answers) {
         let left = left.join(" or ");

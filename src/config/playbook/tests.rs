@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use defib_engine::action::{Action, RestartableService};
-use defib_engine::limit::Limit;
+use defib_engine::limit::RateLimit;
 use proptest::prelude::*;
 
 use super::*;
@@ -33,8 +33,8 @@ fn the_shipped_playbooks_are_read() {
         assert_eq!(playbook.name, *name);
     }
     let kubelet = playbooks.iter().find(|playbook| playbook.name == "restart-kubelet").unwrap();
-    assert_eq!((kubelet.when.finding.name, kubelet.when.for_), ("apiserver-down", Duration::from_secs(20)));
-    let require: Vec<_> = kubelet.require.iter().map(|wanted| (wanted.check.name, wanted.duration)).collect();
+    assert_eq!((kubelet.trigger.finding.name, kubelet.trigger.open_for), ("apiserver-down", Duration::from_secs(20)));
+    let require: Vec<_> = kubelet.requirements.iter().map(|wanted| (wanted.check.name, wanted.duration)).collect();
     assert_eq!(
         require,
         [
@@ -46,8 +46,8 @@ fn the_shipped_playbooks_are_read() {
             ("memory-suffices", None),
         ]
     );
-    assert_eq!(kubelet.limits.per_node, Limit { count: 2, window: Duration::from_secs(3_600) });
-    assert_eq!(kubelet.limits.per_cluster, Limit { count: 4, window: Duration::from_secs(21_600) });
+    assert_eq!(kubelet.limits.per_node, RateLimit { count: 2, window: Duration::from_secs(3_600) });
+    assert_eq!(kubelet.limits.per_cluster, RateLimit { count: 4, window: Duration::from_secs(21_600) });
     assert_eq!(kubelet.limits.cooldown, Duration::from_secs(300));
     let restart = Action::RestartService { service: RestartableService::Kubelet, deadline: Duration::from_secs(60) };
     assert_eq!(kubelet.steps, [Action::CollectEvidence, restart]);
@@ -146,7 +146,7 @@ fn a_folder_adds_and_replaces() {
     let playbooks = load(&[("restart-kubelet", &SOUND)], Some(folder.path())).unwrap();
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
     assert_eq!(names, ["restart-kubelet", "mine"]);
-    assert_eq!(playbooks[0].when.for_, Duration::from_secs(25));
+    assert_eq!(playbooks[0].trigger.open_for, Duration::from_secs(25));
 }
 
 #[test]
@@ -229,7 +229,10 @@ fn a_key_with_its_old_name_is_read_and_a_person_is_told_to_change_it() {
     let old = text.replace("on-failure: ", "otherwise: ");
     let (old, new) = (parse(Path::new("p"), &old).unwrap(), parse(Path::new("p"), text).unwrap());
     assert_eq!(old.on_failure.as_deref(), Some("reboot-unrevived"));
-    assert!(new.proof.suffices() && old.proof == new.proof, "a copy of the older program's playbook is proven, too");
+    assert!(
+        new.proof.is_sufficient() && old.proof == new.proof,
+        "a copy of the older program's playbook is proven, too"
+    );
     let told = outdated(&old).unwrap();
     let line = text.lines().position(|line| line.starts_with("on-failure: ")).unwrap() + 1;
     assert!(told.starts_with(&format!("playbook restart-kubelet, line {line}: `otherwise` is now called")), "{told}");

@@ -4,8 +4,8 @@
 //! host name is replaced by the node's name before an answer reaches it. Any other host name stays as it is, and the
 //! guard `identity` blocks.
 
-use defib_engine::event::Event;
-use defib_engine::observation::{Facts, Identity, Observation, Seen, Target};
+use defib_engine::event::EngineEvent;
+use defib_engine::observation::{MachineIdentity, Observation, ProbeData, ProbeOutcome, ProbeTarget};
 
 use super::{Binding, machines};
 use crate::config::Config;
@@ -14,12 +14,12 @@ use crate::journal::heirs::{self, Machine};
 
 impl Binding {
     /// If a machine says who it is, calls it by the name of its node.
-    pub(in crate::daemon) fn identify(&mut self, event: &mut Event) {
-        let Event::Observed(observation) = event else { return };
+    pub(in crate::daemon) fn identify(&mut self, event: &mut EngineEvent) {
+        let EngineEvent::Observed(observation) = event else { return };
         let Some(at) = call_by_name(&mut self.known, observation) else { return };
         self.unwritten = true;
         if let Some(Machine { cluster, node, host_name: Some(host_name), .. }) = self.known.get(at)
-            && !(Identity { host_name: host_name.clone(), ..Identity::default() }).is(node)
+            && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() }).matches_node(node)
         {
             tracing::warn!("{cluster}: {node} has the host name {host_name:?}; defib acts on no other machine there");
         }
@@ -48,8 +48,11 @@ pub fn as_the_daemon_sees(config: &Config, seen: &[Observation]) -> Vec<Observat
 /// Calls a machine that says who it is by the name of its node. Returns the index of that node if it has a new host
 /// name.
 fn call_by_name(known: &mut [Machine], observation: &mut Observation) -> Option<usize> {
-    let Observation { target: Target::Node(cluster, node), seen: Seen::Healthy(Facts::TalosIdentity(who)), .. } =
-        observation
+    let Observation {
+        target: ProbeTarget::Node(cluster, node),
+        outcome: ProbeOutcome::Healthy(ProbeData::TalosIdentity(who)),
+        ..
+    } = observation
     else {
         return None;
     };
@@ -59,13 +62,13 @@ fn call_by_name(known: &mut [Machine], observation: &mut Observation) -> Option<
 }
 
 /// Takes the answer at the address of one of these `nodes`. True if that node has a new host name.
-fn identify(mut nodes: Vec<&mut Machine>, node: &str, who: &mut Identity) -> bool {
-    if who.host_name.is_empty() || !who.shows_its_own() {
+fn identify(mut nodes: Vec<&mut Machine>, node: &str, who: &mut MachineIdentity) -> bool {
+    if who.host_name.is_empty() || !who.has_matching_certificate() {
         return false;
     }
-    let showed = |one: &Machine| one.host_name.as_ref().is_some_and(|name| who.is(name));
+    let showed = |one: &Machine| one.host_name.as_ref().is_some_and(|name| who.matches_node(name));
     // The configuration comes first: an operator accepts another machine by giving the node its host name.
-    let named = nodes.iter().position(|one| who.is(&one.node));
+    let named = nodes.iter().position(|one| who.matches_node(&one.node));
     let known = named.or_else(|| nodes.iter().position(|one| showed(one)));
     let new = || nodes.iter().position(|one| one.node == node && one.host_name.is_none());
     let Some(machine) = known.or_else(new).and_then(|at| nodes.get_mut(at)) else { return false };
@@ -86,8 +89,8 @@ mod tests {
 
     #[test]
     fn a_single_look_knows_the_host_names_of_the_journal() {
-        use defib_engine::observation::{Path, ProbeKind};
-        use defib_engine::time::{Tick, UnixMs};
+        use defib_engine::observation::{ProbeKind, ProbePath};
+        use defib_engine::time::{MonotonicTime, UnixMs};
 
         use crate::journal::{Journal, WriteBatch};
 
@@ -95,10 +98,17 @@ mod tests {
         let text = "clusters: [{ name: prod, nodes: [{ name: cp1, address: 192.0.2.1 }] }]";
         let config = crate::config::Draft::new(&folder.path().join("defib.yaml"), text).end().unwrap();
         let answer = |host_name: &str| {
-            let who = Identity { host_name: host_name.to_owned(), ..Identity::default() };
-            let (target, kind) = (Target::Node("prod".to_owned(), "cp1".to_owned()), ProbeKind::TalosIdentity);
-            let seen = Seen::Healthy(Facts::TalosIdentity(who));
-            [Observation { target, path: Path::Talos, kind, sent: Tick(0), at: Tick(0), seen }]
+            let who = MachineIdentity { host_name: host_name.to_owned(), ..MachineIdentity::default() };
+            let (target, kind) = (ProbeTarget::Node("prod".to_owned(), "cp1".to_owned()), ProbeKind::TalosIdentity);
+            let seen = ProbeOutcome::Healthy(ProbeData::TalosIdentity(who));
+            [Observation {
+                target,
+                path: ProbePath::Talos,
+                kind,
+                sent_at: MonotonicTime(0),
+                finished_at: MonotonicTime(0),
+                outcome: seen,
+            }]
         };
         assert_eq!(as_the_daemon_sees(&config, &answer("talos-000")), answer("cp1"), "a daemon would accept it");
         assert!(!config.journal.exists());
@@ -128,11 +138,11 @@ mod tests {
             ("cp1", "talos-7f1", "talos-7f1", "talos-7f1", false),
         ] {
             let (host_name, certificate_name) = (host_name.to_owned(), certificate.to_owned());
-            let shown = Identity { host_name, certificate_name, ..Identity::default() };
+            let shown = MachineIdentity { host_name, certificate_name, ..MachineIdentity::default() };
             let mut who = shown.clone();
             let learned = identify(nodes.iter_mut().collect(), at, &mut who);
             assert_eq!((who.host_name.as_str(), learned), (called, learns), "{shown:?} at {at}");
-            assert_eq!(who.shows_its_own(), shown.shows_its_own());
+            assert_eq!(who.has_matching_certificate(), shown.has_matching_certificate());
         }
     }
 }

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::event::Event;
-use defib_engine::fleet::Settings;
-use defib_engine::observation::{ClusterId, Facts, Observation, Seen, Target, Why};
-use defib_engine::time::Now;
+use defib_engine::event::EngineEvent;
+use defib_engine::fleet::FleetSettings;
+use defib_engine::observation::{ClusterId, Observation, ProbeData, ProbeOutcome, ProbeTarget, UnknownCause};
+use defib_engine::time::ClockReading;
 
 use crate::daemon::Outside;
 use crate::daemon::ports::Live;
@@ -16,9 +16,17 @@ use crate::journal::heirs::{self, Machine};
 
 impl<O: Outside> Driver<Live<O>> {
     /// Takes note of an answer that says which machine a node is. `settings` are the current ones.
-    pub(in crate::daemon) fn identify(&mut self, event: &mut Event, settings: impl FnOnce() -> Settings, now: Now) {
+    pub(in crate::daemon) fn identify(
+        &mut self,
+        event: &mut EngineEvent,
+        settings: impl FnOnce() -> FleetSettings,
+        now: ClockReading,
+    ) {
         self.ports.binding.identify(event);
-        let Event::Observed(Observation { target: Target::Node(cluster, node), seen, .. }) = event else { return };
+        let EngineEvent::Observed(Observation { target: ProbeTarget::Node(cluster, node), outcome: seen, .. }) = event
+        else {
+            return;
+        };
         let Some(uuid) = uuid(seen, node) else { return };
         let is_busy = self.status(cluster).is_some_and(|status| status.run.is_some());
         let binding = &mut self.ports.binding;
@@ -27,7 +35,7 @@ impl<O: Outside> Driver<Live<O>> {
         // The engine cannot take other limits during a run. Without this answer, defib does not act on the node.
         if is_busy && binding.known.iter().any(|one| one.uuids.contains(&uuid)) {
             let why = format!("{node} had another name, and gets its limits when the current run has ended");
-            *seen = Seen::Unknown(Why::OwnSide(why));
+            *seen = ProbeOutcome::Unknown(UnknownCause::LocalError(why));
             return;
         }
         let last_run = binding.last_run();
@@ -46,10 +54,14 @@ impl<O: Outside> Driver<Live<O>> {
 }
 
 /// The UUID of the node's own machine. Another machine that answers at its address does not count.
-fn uuid(seen: &Seen, node: &str) -> Option<String> {
+fn uuid(seen: &ProbeOutcome, node: &str) -> Option<String> {
     match seen {
-        Seen::Healthy(Facts::TalosIdentity(who)) if who.is(node) && who.shows_its_own() => who.uuid.clone(),
-        Seen::Healthy(Facts::HypervisorVm(vm)) => vm.uuid.clone(),
+        ProbeOutcome::Healthy(ProbeData::TalosIdentity(who))
+            if who.matches_node(node) && who.has_matching_certificate() =>
+        {
+            who.uuid.clone()
+        }
+        ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => vm.uuid.clone(),
         _ => None,
     }
 }
@@ -58,10 +70,10 @@ fn uuid(seen: &Seen, node: &str) -> Option<String> {
 mod tests {
     use std::sync::Arc;
 
-    use defib_engine::command::{Ask, Command};
-    use defib_engine::event::Step;
-    use defib_engine::observation::{Identity, Path, ProbeKind, VirtualMachine};
-    use defib_engine::route::Route;
+    use defib_engine::command::{OperatorAction, OperatorCommand};
+    use defib_engine::event::StepPermit;
+    use defib_engine::observation::{MachineIdentity, ProbeKind, ProbePath, VirtualMachine};
+    use defib_engine::route::ApiRoute;
     use tokio::sync::mpsc;
 
     use super::*;
@@ -77,9 +89,9 @@ mod tests {
     struct Nowhere;
 
     impl Outside for Nowhere {
-        fn ask(&mut self, _: Target, _: ProbeKind) {}
-        fn start(&mut self, _: Step, _: Option<&str>) {}
-        fn lead(&mut self, _: &ClusterId, _: Route) {}
+        fn ask(&mut self, _: ProbeTarget, _: ProbeKind) {}
+        fn start(&mut self, _: StepPermit, _: Option<&str>) {}
+        fn lead(&mut self, _: &ClusterId, _: ApiRoute) {}
     }
 
     /// A process without probes, with a cluster that stays and perhaps one more.
@@ -102,10 +114,17 @@ mod tests {
             Process { driver: Driver::new(&settings, &saved, clock.now(), ports), config, clock }
         }
 
-        fn sees(&mut self, (cluster, node): (&str, &str), kind: ProbeKind, facts: Facts) {
-            let (target, now) = (Target::Node(cluster.to_owned(), node.to_owned()), self.clock.now());
-            let (sent, at, seen) = (now.mono, now.mono, Seen::Healthy(facts));
-            let mut event = Event::Observed(Observation { target, path: Path::Talos, kind, sent, at, seen });
+        fn sees(&mut self, (cluster, node): (&str, &str), kind: ProbeKind, facts: ProbeData) {
+            let (target, now) = (ProbeTarget::Node(cluster.to_owned(), node.to_owned()), self.clock.now());
+            let (sent, at, seen) = (now.mono, now.mono, ProbeOutcome::Healthy(facts));
+            let mut event = EngineEvent::Observed(Observation {
+                target,
+                path: ProbePath::Talos,
+                kind,
+                sent_at: sent,
+                finished_at: at,
+                outcome: seen,
+            });
             self.driver.identify(&mut event, || compose::settings(&self.config, Vec::new()), now);
             self.driver.turn([event], now);
             let watched = self.driver.ports.binding.unwritten();
@@ -118,21 +137,25 @@ mod tests {
         }
     }
 
-    fn talos(host_name: &str) -> Facts {
+    fn talos(host_name: &str) -> ProbeData {
         let (host_name, uuid) = (host_name.to_owned(), Some(UUID.to_owned()));
-        Facts::TalosIdentity(Identity { host_name, uuid, ..Identity::default() })
+        ProbeData::TalosIdentity(MachineIdentity { host_name, uuid, ..MachineIdentity::default() })
     }
 
     #[test]
     fn a_machine_with_a_new_name_and_a_new_address_is_paused_as_soon_as_it_shows_its_uuid() {
-        let vm = Facts::HypervisorVm(Box::new(VirtualMachine { uuid: Some(UUID.to_owned()), ..Default::default() }));
+        let vm =
+            ProbeData::HypervisorVm(Box::new(VirtualMachine { uuid: Some(UUID.to_owned()), ..Default::default() }));
         for (kind, facts) in [(ProbeKind::TalosIdentity, talos("n")), (ProbeKind::HypervisorVm, vm)] {
             let folder = tempfile::tempdir().unwrap();
             let mut first = Process::start(folder.path(), "  - { name: a, nodes: [{ name: x, address: 192.0.2.1 }] }");
             first.sees(("a", "x"), ProbeKind::TalosIdentity, talos("x"));
             let for_ = std::time::Duration::from_secs(3_600);
-            let ask = Ask::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), for_ };
-            first.driver.turn([Event::Asked(Command { id: 1, by: "ada".to_owned(), ask })], first.clock.now());
+            let ask = OperatorAction::Pause { cluster: Some("a".to_owned()), reason: "racks".to_owned(), for_ };
+            first.driver.turn(
+                [EngineEvent::CommandReceived(OperatorCommand { id: 1, by: "ada".to_owned(), kind: ask })],
+                first.clock.now(),
+            );
             drop(first);
             drop(Process::start(folder.path(), ""));
 

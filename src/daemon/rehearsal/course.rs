@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::finding::FindingKey;
-use defib_engine::status::Status;
-use defib_engine::time::Tick;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::MonotonicTime;
 use tokio::time::Instant;
 
 use super::{End, Played, QUIET, Rehearsal};
@@ -37,15 +37,15 @@ pub(super) struct Course {
     /// The run that waits for an approval.
     proposed: Option<String>,
     /// The conditions that are unknown, and since when.
-    unknown: BTreeMap<FindingKey, Tick>,
+    unknown: BTreeMap<FindingKey, MonotonicTime>,
     unchecked: Option<String>,
-    pub(super) first: Tick,
+    pub(super) first: MonotonicTime,
     given: usize,
     /// A real time and the virtual time that belongs to it, from the last change of the speed.
-    since: (Instant, Tick),
+    since: (Instant, MonotonicTime),
     bystander: Bystander,
     pub(super) service: Vec<(Duration, bool)>,
-    served_since: Option<Tick>,
+    served_since: Option<MonotonicTime>,
     /// How long service must have been back at the end.
     steady: Duration,
     records: Vec<NewRecord>,
@@ -60,7 +60,7 @@ impl Course {
     }
 
     pub(super) fn of(story: Story, speed: Option<f64>) -> Course {
-        let first = Tick(0) + QUIET;
+        let first = MonotonicTime(0) + QUIET;
         Course {
             story,
             speed,
@@ -80,7 +80,7 @@ impl Course {
         }
     }
 
-    pub(super) fn next_cue(&self) -> Option<Tick> {
+    pub(super) fn next_cue(&self) -> Option<MonotonicTime> {
         self.story.cues.get(self.given).map(|cue| self.first + cue.at)
     }
 
@@ -90,14 +90,14 @@ impl Course {
     }
 
     /// Follows what the program knows. Returns a run that it has just proposed.
-    pub(super) fn sees(&mut self, status: &Status, now: Tick) -> Option<String> {
+    pub(super) fn sees(&mut self, status: &ClusterStatus, now: MonotonicTime) -> Option<String> {
         if self.unchecked.is_none() {
             self.unknown.retain(|key, _| status.unknown.iter().any(|one| one.key == *key));
             for one in &status.unknown {
                 let since = *self.unknown.entry(one.key.clone()).or_insert(now);
                 if since >= self.first && now.since(since) >= UNCHECKED_FOR && self.unchecked.is_none() {
                     let FindingKey { rule, subject, .. } = &one.key;
-                    self.unchecked = Some(format!("defib could not check {rule} on {subject}: {}", one.why));
+                    self.unchecked = Some(format!("defib could not check {rule} on {subject}: {}", one.reason));
                 }
             }
         }
@@ -110,14 +110,14 @@ impl Course {
     }
 
     /// The real time for a virtual one. `None`: at once.
-    fn moment(&self, tick: Tick) -> Option<Instant> {
+    fn moment(&self, tick: MonotonicTime) -> Option<Instant> {
         let speed = self.pace().filter(|_| tick > self.first)?;
         let (real, from) = self.since;
         Some(real + Duration::try_from_secs_f64(tick.since(from).as_secs_f64() / speed).unwrap_or_default())
     }
 
     /// Waits until this virtual time. Other tasks get their turn in any case.
-    pub(super) async fn wait_for(&self, tick: Tick) {
+    pub(super) async fn wait_for(&self, tick: MonotonicTime) {
         match self.moment(tick).filter(|moment| *moment > Instant::now() + WAIT_MIN) {
             Some(moment) => tokio::time::sleep_until(moment).await,
             None => tokio::task::yield_now().await,
@@ -125,14 +125,14 @@ impl Course {
     }
 
     /// The virtual time for a request that arrives between `now` and `next`.
-    pub(super) fn reached(&self, now: Tick, next: Tick) -> Tick {
+    pub(super) fn reached(&self, now: MonotonicTime, next: MonotonicTime) -> MonotonicTime {
         let (real, from) = self.since;
         let passed = |speed: f64| Duration::try_from_secs_f64(real.elapsed().as_secs_f64() * speed).unwrap_or_default();
         self.pace().map_or(now, |speed| (from + passed(speed)).clamp(now, next))
     }
 
     /// Applies the cues that are due, and returns them.
-    pub(super) fn give(&mut self, model: &mut Model, now: Tick) -> Vec<Cue> {
+    pub(super) fn give(&mut self, model: &mut Model, now: MonotonicTime) -> Vec<Cue> {
         let mut said = Vec::new();
         while self.next_cue().is_some_and(|at| at <= now) {
             if self.given == 0 {
@@ -159,7 +159,7 @@ impl Course {
     }
 
     /// Advances the model, and returns what an observer sees at each of its steps.
-    pub(super) fn follow(&mut self, model: &mut Model, now: Tick) -> Vec<Seen> {
+    pub(super) fn follow(&mut self, model: &mut Model, now: MonotonicTime) -> Vec<Seen> {
         let mut said = Vec::new();
         while model.now() + STEP <= now {
             model.advance(model.now() + STEP);
@@ -169,7 +169,7 @@ impl Course {
     }
 
     /// What an observer sees now. Before the story begins, this is nothing.
-    fn look(&mut self, model: &Model, now: Tick) -> Vec<Seen> {
+    fn look(&mut self, model: &Model, now: MonotonicTime) -> Vec<Seen> {
         if self.given == 0 && now < self.first - STEADY {
             return Vec::new();
         }
@@ -183,7 +183,7 @@ impl Course {
 
     /// Whether the rehearsal ends now. `whole`: nothing is broken any more. While something may still recover by
     /// itself, virtual time runs at full speed.
-    pub(super) fn ends(&mut self, now: Tick, runs: bool, whole: bool) -> Option<End> {
+    pub(super) fn ends(&mut self, now: MonotonicTime, runs: bool, whole: bool) -> Option<End> {
         let last = self.first + self.story.lasts();
         if self.over || self.given < self.story.cues.len() {
             return None;
@@ -203,7 +203,7 @@ impl Course {
         Some(end)
     }
 
-    pub(super) fn played(&self, end: End, now: Tick) -> Played {
+    pub(super) fn played(&self, end: End, now: MonotonicTime) -> Played {
         let (service, records) = (self.service.clone(), self.records.clone());
         let (ended, unchecked) = (now.since(self.first), self.unchecked.clone());
         Played { end, ended, service, records, headline: None, prevention: None, unchecked }

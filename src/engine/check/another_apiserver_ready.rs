@@ -1,33 +1,38 @@
 //! Requirement: the API server of another node is ready, so that it can take over.
 
-use super::{Case, Check, Hold};
-use crate::observation::{ProbeKind, Target};
-use crate::reason::{Reason, reason};
+use super::{Blocker, CheckContext, SafetyCheck};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "another-apiserver-ready",
-    meaning: "the API server of another node is ready and can take over",
+    description: "the API server of another node is ready and can take over",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::Apiserver;
+const PROBE: ProbeKind = ProbeKind::Apiserver;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    case.view.nodes().iter().filter(|node| *node != case.patient).map(|node| (case.view.node(node), KIND)).collect()
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    ctx.view
+        .nodes()
+        .iter()
+        .filter(|node| *node != ctx.target_node)
+        .map(|node| (ctx.view.node_target(node), PROBE))
+        .collect()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let mut others = case.view.nodes().iter().filter(|node| *node != case.patient);
-    match others.find(|node| case.view.apiserver_ready(node)) {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let mut others = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
+    match others.find(|node| ctx.view.is_apiserver_ready(node)) {
         Some(other) => Ok(reason!("{other}'s API server is ready", other)),
         None => {
             let reason = reason!(
                 "defib knows of no ready API server except {node}'s, and this playbook needs another one",
-                node = case.patient
+                node = ctx.target_node
             );
-            CHECK.hold(reason, case.answer(KIND))
+            CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
     }
 }

@@ -1,37 +1,38 @@
 //! Requirement: the node's own API server is ready. The fault is then at the VIP, not on the node.
 
-use super::{Case, Check, Hold};
-use crate::observation::{Apiserver, ProbeKind, Target};
-use crate::reason::{Reason, reason};
+use super::{Blocker, CheckContext, SafetyCheck};
+use crate::observation::{ApiserverStatus, ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "apiserver-ready",
-    meaning: "the node's API server is ready (`/readyz` returns 200)",
+    description: "the node's API server is ready (`/readyz` returns 200)",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::Apiserver;
+const PROBE: ProbeKind = ProbeKind::Apiserver;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    vec![(case.target(), KIND)]
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.probe_target(), PROBE)]
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    match case.view.get::<Apiserver>(case.patient) {
-        Ok(facts) if facts.ready => Ok(reason!("{node}'s API server is ready", node = case.patient)),
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    match ctx.view.get::<ApiserverStatus>(ctx.target_node) {
+        Ok(facts) if facts.ready => Ok(reason!("{node}'s API server is ready", node = ctx.target_node)),
         Ok(_) => {
-            let reason = reason!("{node}'s API server is not ready, and this playbook needs it", node = case.patient);
-            CHECK.hold(reason, case.answer(KIND))
+            let reason =
+                reason!("{node}'s API server is not ready, and this playbook needs it", node = ctx.target_node);
+            CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
-        Err(why) => {
+        Err(cause) => {
             let reason = reason!(
                 "{node}'s API server is not known to be ready, and this playbook needs it: {why}",
-                node = case.patient,
-                why
+                node = ctx.target_node,
+                why = cause
             );
-            CHECK.hold(reason, case.answer(KIND))
+            CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
     }
 }

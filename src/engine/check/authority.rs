@@ -1,30 +1,30 @@
 //! Guard: the configuration or an operator allows this playbook now.
 
-use super::{Case, Check, Hold, Lift, nothing};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, no_probes};
 use crate::action::Action;
-use crate::hold::AUTHORITY;
+use crate::blocker::AUTHORITY_GUARD;
 use crate::observation::ProbeKind;
 use crate::pause::PauseKind;
-use crate::proof::Proof;
-use crate::reason::{Reason, reason};
-use crate::settings::Mode;
+use crate::proof::PlaybookProof;
+use crate::reason::{ReasonMessage, reason};
+use crate::settings::OperatingMode;
 
-pub(crate) static CHECK: Check = Check {
-    name: AUTHORITY,
-    meaning: "the mode is `act`, the playbook is allowed for the cluster (`arm`), defib can read all its certificates for the cluster, and there is no pause or maintenance window. An operator who starts or approves the run replaces the mode and `arm`. A kubelet that defib's own interrupted restart left stopped is started in mode `ask`, too. A playbook that erases data runs only if an operator names it and the node. defib's role in Talos allows the action",
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
+    name: AUTHORITY_GUARD,
+    description: "the mode is `act`, the playbook is allowed for the cluster (`arm`), defib can read all its certificates for the cluster, and there is no pause or maintenance window. An operator who starts or approves the run replaces the mode and `arm`. A kubelet that defib's own interrupted restart left stopped is started in mode `ask`, too. A playbook that erases data runs only if an operator names it and the node. defib's role in Talos allows the action",
     takes_duration: false,
-    needs: nothing,
-    judge,
+    required_probes: no_probes,
+    evaluate,
 };
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let allowed = people_allow_it(case)?;
-    talos_allows_it(case).map(|()| allowed)
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let allowed = check_operator_permission(ctx)?;
+    check_talos_role(ctx).map(|()| allowed)
 }
 
-/// An order that Talos refuses would still count against the limits.
-fn talos_allows_it(case: &Case<'_>) -> Result<(), Hold> {
-    let role = match case.playbook.step_that_hurts() {
+/// A request that Talos rejects would still count against the limits.
+fn check_talos_role(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    let role = match ctx.playbook.mutating_step() {
         Some(Action::ReplaceMember { .. }) => "os:admin",
         Some(
             Action::RestartService { .. }
@@ -34,20 +34,22 @@ fn talos_allows_it(case: &Case<'_>) -> Result<(), Hold> {
         ) => "os:operator",
         _ => return Ok(()),
     };
-    let talos = case.view.credentials().unwrap_or_default().iter().find(|one| one.what == "talos");
-    let has = talos.map(|talos| talos.groups.as_slice()).unwrap_or_default();
-    if has.is_empty() || has.iter().any(|has| has == role || has == "os:admin") {
+    let talos = ctx.view.credentials().unwrap_or_default().iter().find(|credential| credential.purpose == "talos");
+    let roles = talos.map(|talos| talos.groups.as_slice()).unwrap_or_default();
+    if roles.is_empty() || roles.iter().any(|granted| granted == role || granted == "os:admin") {
         return Ok(());
     }
-    CHECK.hold(
-        reason!("defib's talosconfig has the role {has}, and this repair needs {role}", has = has.join(", "), role),
-        Lift::Person,
+    CHECK.block(
+        reason!("defib's talosconfig has the role {has}, and this repair needs {role}", has = roles.join(", "), role),
+        UnblockCondition::OperatorChange,
     )
 }
 
-fn people_allow_it(case: &Case<'_>) -> Result<Reason, Hold> {
-    let hold = |reason: Reason| CHECK.hold(reason, Lift::Person);
-    if let Some((pause, lifts)) = case.pauses.iter().find(|(pause, _)| pause.holds <= case.playbook.class()) {
+fn check_operator_permission(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let block = |reason: ReasonMessage| CHECK.block(reason, UnblockCondition::OperatorChange);
+    if let Some((pause, unblock_condition)) =
+        ctx.pauses.iter().find(|(pause, _)| pause.blocks_from <= ctx.playbook.class())
+    {
         let reason = match pause.kind {
             PauseKind::File => reason!(
                 "paused by the file `pause`: {reason}. To resume, delete that file in the journal folder",
@@ -55,47 +57,47 @@ fn people_allow_it(case: &Case<'_>) -> Result<Reason, Hold> {
             ),
             _ => reason!("paused by {by}: {reason}", by = pause.by, reason = pause.reason),
         };
-        return CHECK.hold(reason, lifts.clone());
+        return CHECK.block(reason, unblock_condition.clone());
     }
-    if case.playbook.only_by_hand() && !case.person.is_some_and(|person| person.by_name) {
-        let (playbook, node) = (&case.playbook.name, case.patient);
+    if ctx.playbook.is_manual_only() && !ctx.operator.is_some_and(|operator| operator.is_explicit) {
+        let (playbook, node) = (&ctx.playbook.name, ctx.target_node);
         let reason = reason!(
             "it erases the data of {node}, so only an operator can start it: `defib recover --playbook {playbook} --node {node}`",
             node,
             playbook
         );
-        return hold(reason);
+        return block(reason);
     }
-    let proof = case.playbook.proof;
+    let proof = ctx.playbook.proof;
     let unproven = proof.warning();
-    if let Some(person) = case.person {
-        return Ok(reason!("{by} started it{unproven}", by = person.by, unproven));
+    if let Some(operator) = ctx.operator {
+        return Ok(reason!("{by} started it{unproven}", by = operator.by, unproven));
     }
-    if case.mode == Mode::Observe {
+    if ctx.mode == OperatingMode::Observe {
         let reason = reason!("the mode is `observe`. Set `mode: ask` or `mode: act` in defib.yaml to allow repairs");
-        return CHECK.hold(reason, Lift::Mode);
+        return CHECK.block(reason, UnblockCondition::ModeChange);
     }
-    if let Some(unread) = case.view.unread() {
+    if let Some(unreadable) = ctx.view.unreadable_credential() {
         let reason = reason!(
             "defib cannot use its {what} certificate ({why}), so it only observes {cluster}",
-            what = unread.what,
-            why = unread.why,
-            cluster = case.view.cluster
+            what = unreadable.purpose,
+            why = unreadable.reason,
+            cluster = ctx.view.cluster
         );
-        return CHECK.hold(reason, Lift::Fresh(ProbeKind::Credentials));
+        return CHECK.block(reason, UnblockCondition::FreshProbe(ProbeKind::Credentials));
     }
-    if let Some(run) = &case.playbook.repairs {
+    if let Some(run) = &ctx.playbook.repairs {
         return Ok(reason!("it completes {run}, which was interrupted", run));
     }
-    if !case.view.settings.armed.contains(&case.playbook.name) {
-        let (name, cluster) = (&case.playbook.name, case.view.cluster);
+    if !ctx.view.settings.allowed_playbooks.contains(&ctx.playbook.name) {
+        let (name, cluster) = (&ctx.playbook.name, ctx.view.cluster);
         let reason = match proof {
-            Proof::Drilled { .. } | Proof::Harmless => reason!(
+            PlaybookProof::LabTested { .. } | PlaybookProof::Harmless => reason!(
                 "{name} is not allowed on {cluster}. To allow it, add it to `arm` of {cluster} in defib.yaml",
                 name,
                 cluster
             ),
-            Proof::Unproven => {
+            PlaybookProof::Unproven => {
                 reason!(
                     "{name} is not allowed on {cluster}. It was tested only in simulation. To allow it, add it to `arm-unproven` of {cluster} in defib.yaml",
                     name,
@@ -103,11 +105,11 @@ fn people_allow_it(case: &Case<'_>) -> Result<Reason, Hold> {
                 )
             }
         };
-        return CHECK.hold(reason, Lift::Armed);
+        return CHECK.block(reason, UnblockCondition::PlaybookAllowed);
     }
-    if case.mode == Mode::Ask {
+    if ctx.mode == OperatingMode::Ask {
         let reason = reason!("the mode is `ask`, so an operator must approve it");
-        return CHECK.hold(reason, Lift::Approval);
+        return CHECK.block(reason, UnblockCondition::Approval);
     }
     Ok(reason!("the mode is `act`, and the playbook is allowed{unproven}", unproven))
 }

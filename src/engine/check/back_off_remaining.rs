@@ -1,69 +1,69 @@
 //! Requirement: enough of the kubelet's back-off is left, so that a restart saves time.
 
-use super::{Case, Check, Hold, Lift};
-use crate::observation::{ProbeKind, TalosServices, Target};
-use crate::reason::{Reason, reason};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
+use crate::observation::{ProbeKind, ProbeTarget, TalosServices};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "back-off-remaining",
-    meaning: "the kubelet waits at least this much longer before it starts the API server again (back-off, read from its log)",
+    description: "the kubelet waits at least this much longer before it starts the API server again (back-off, read from its log)",
     takes_duration: true,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let kinds = [ProbeKind::TalosServices, ProbeKind::TalosContainers, ProbeKind::TalosKubeletLog];
-    kinds.map(|kind| (case.target(), kind)).to_vec()
+    kinds.map(|kind| (ctx.probe_target(), kind)).to_vec()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    // The log outlives its kubelet, and defib does not start a kubelet that somebody stopped.
-    match case.view.get::<TalosServices>(case.patient).ok().and_then(|services| services.service("kubelet")) {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    // The log outlives its kubelet, and defib must not start a kubelet that was stopped on purpose.
+    match ctx.view.get::<TalosServices>(ctx.target_node).ok().and_then(|services| services.service("kubelet")) {
         Some(kubelet) if kubelet.is_running() => {}
         Some(kubelet) => {
             let reason = reason!(
                 "the kubelet of {node} is not running ({state}), so there is no back-off to skip",
-                node = case.patient,
+                node = ctx.target_node,
                 state = kubelet.state
             );
-            return CHECK.hold(reason, Lift::Clears("kubelet-down"));
+            return CHECK.block(reason, UnblockCondition::FindingCloses("kubelet-down"));
         }
         None => {
-            let reason = reason!("defib cannot tell whether the kubelet of {node} runs", node = case.patient);
-            return CHECK.hold(reason, case.answer(ProbeKind::TalosServices));
+            let reason = reason!("defib cannot tell whether the kubelet of {node} runs", node = ctx.target_node);
+            return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::TalosServices));
         }
     }
-    if case.view.apiserver_container_runs(case.patient) != Some(false) {
-        return CHECK.hold(
+    if ctx.view.is_apiserver_running(ctx.target_node) != Some(false) {
+        return CHECK.block(
             reason!(
                 "the API server's container on {node} may still run, so there may be no back-off to skip",
-                node = case.patient
+                node = ctx.target_node
             ),
-            Lift::Patient,
+            UnblockCondition::NodeStateChange,
         );
     }
-    let Some(wait) = case.view.back_off(case.patient) else {
-        let look = case.view.look_node(case.patient, ProbeKind::TalosKubeletLog);
-        let reason = match look.facts() {
+    let Some(back_off) = ctx.view.back_off(ctx.target_node) else {
+        let lookup = ctx.view.lookup_node(ctx.target_node, ProbeKind::TalosKubeletLog);
+        let reason = match lookup.facts() {
             Some(_) => reason!("the kubelet is not delaying a restart now"),
-            None => look.why(ProbeKind::TalosKubeletLog).into(),
+            None => lookup.no_facts_reason(ProbeKind::TalosKubeletLog).into(),
         };
-        return CHECK.hold(reason, case.answer(ProbeKind::TalosKubeletLog));
+        return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::TalosKubeletLog));
     };
-    if wait.remaining >= case.duration {
+    if back_off.remaining >= ctx.duration {
         return Ok(reason!(
             "{remaining} of the {length} back-off remain",
-            remaining = wait.remaining,
-            length = wait.length
+            remaining = back_off.remaining,
+            length = back_off.length
         ));
     }
-    CHECK.hold(
+    CHECK.block(
         reason!(
             "the kubelet retries in {remaining}. A kubelet restart is worth it only if {asked} or more remain",
-            remaining = wait.remaining,
-            asked = case.duration
+            remaining = back_off.remaining,
+            asked = ctx.duration
         ),
-        Lift::Patient,
+        UnblockCondition::NodeStateChange,
     )
 }

@@ -1,28 +1,31 @@
 //! Requirement: the node's own etcd member serves reads, because the node's API server uses no other member.
 
-use super::{Case, Check, Hold};
-use crate::observation::{ProbeKind, Target};
-use crate::reason::{Reason, reason};
+use super::{Blocker, CheckContext, SafetyCheck};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "etcd-member-serving",
-    meaning: "etcd on the node answers a read that needs quorum",
+    description: "etcd on the node answers a read that needs quorum",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::EtcdReadLinearizable;
+const PROBE: ProbeKind = ProbeKind::EtcdReadLinearizable;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    vec![(case.target(), KIND)]
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.probe_target(), PROBE)]
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    if case.view.etcd_serving(case.patient) {
-        return Ok(reason!("etcd on {node} answers reads", node = case.patient));
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    if ctx.view.is_etcd_serving(ctx.target_node) {
+        return Ok(reason!("etcd on {node} answers reads", node = ctx.target_node));
     }
-    let look = case.view.look_node(case.patient, KIND);
-    let why = look.why(KIND);
-    CHECK.hold(reason!("etcd on {node} does not answer reads: {why}", node = case.patient, why), case.answer(KIND))
+    let lookup = ctx.view.lookup_node(ctx.target_node, PROBE);
+    let cause = lookup.no_facts_reason(PROBE);
+    CHECK.block(
+        reason!("etcd on {node} does not answer reads: {why}", node = ctx.target_node, why = cause),
+        ctx.wait_for_probe(PROBE),
+    )
 }

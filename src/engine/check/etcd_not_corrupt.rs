@@ -1,35 +1,35 @@
 //! Requirement: every etcd member answers, and none reports corrupt data. If the members' data differs, a change to it
 //! may leave the wrong copy.
 
-use super::etcd_data_sound::unless_told;
-use super::{Case, Check, Hold};
+use super::etcd_data_sound::check_no_alarm;
+use super::{Blocker, CheckContext, SafetyCheck};
 use crate::diagnosis::etcd::corrupt;
-use crate::observation::{EtcdStatus, ProbeKind, Target};
-use crate::reason::{Reason, reason};
+use crate::observation::{EtcdStatus, ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "etcd-not-corrupt",
-    meaning: "every member of etcd answers, and none reports the alarm CORRUPT",
+    description: "every member of etcd answers, and none reports the alarm CORRUPT",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::EtcdStatus;
+const PROBE: ProbeKind = ProbeKind::EtcdStatus;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    case.everywhere(KIND).collect()
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    ctx.on_all_nodes(PROBE).collect()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    unless_told(case, &CHECK, "CORRUPT", corrupt::RULE.name)?;
-    match case.view.nodes().iter().find(|node| case.view.get::<EtcdStatus>(node).is_err()) {
-        Some(mute) => {
-            let reason = reason!("defib cannot read etcd's status on {mute}", mute);
-            CHECK.hold(reason, case.answer(KIND))
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    check_no_alarm(ctx, &CHECK, "CORRUPT", corrupt::RULE.name)?;
+    match ctx.view.nodes().iter().find(|node| ctx.view.get::<EtcdStatus>(node).is_err()) {
+        Some(unresponsive) => {
+            let reason = reason!("defib cannot read etcd's status on {mute}", mute = unresponsive);
+            CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
         None => {
-            Ok(reason!("{asked} members of etcd answer and report no corrupt data", asked = case.view.nodes().len()))
+            Ok(reason!("{asked} members of etcd answer and report no corrupt data", asked = ctx.view.nodes().len()))
         }
     }
 }

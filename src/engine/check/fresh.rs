@@ -1,33 +1,33 @@
-//! Guard: every answer that the decision needs is within its kind's `max_age`.
+//! Guard: every observation that the decision needs is within its probe kind's `max_age`.
 
-use super::{Case, Check, Hold, Lift, nothing};
-use crate::reason::{Reason, reason};
-use crate::view::Look;
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, no_probes};
+use crate::reason::{ReasonMessage, reason};
+use crate::view::ProbeLookup;
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "fresh",
-    meaning: "every answer that this decision needs is recent enough (*valid for* in the list of probes)",
+    description: "every answer that this decision needs is recent enough (*valid for* in the list of probes)",
     takes_duration: false,
-    needs: nothing,
-    judge,
+    required_probes: no_probes,
+    evaluate,
 };
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let (mut asked, mut oldest) = (0_usize, std::time::Duration::ZERO);
-    for (target, kind) in case.needs {
-        match case.view.look(target, *kind) {
-            // No source gives this answer. The requirement that reads it says so itself.
-            Look::NotAsked => {}
-            Look::Fresh(observation) => {
-                asked += 1;
-                oldest = oldest.max(case.view.now.since(observation.at));
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let (mut count, mut oldest) = (0_usize, std::time::Duration::ZERO);
+    for (target, kind) in ctx.required_probes {
+        match ctx.view.lookup(target, *kind) {
+            // No source is configured for this probe. The requirement that reads it reports that itself.
+            ProbeLookup::NotConfigured => {}
+            ProbeLookup::Fresh(observation) => {
+                count += 1;
+                oldest = oldest.max(ctx.view.now.since(observation.finished_at));
             }
-            look @ (Look::Missing | Look::Stale(_)) => {
-                let why = look.why(*kind);
-                let why = target.node().map_or(why.clone(), |node| why.of(node));
-                return CHECK.hold(why.into(), Lift::Fresh(*kind));
+            lookup @ (ProbeLookup::Missing | ProbeLookup::Stale(_)) => {
+                let cause = lookup.no_facts_reason(*kind);
+                let cause = target.node().map_or(cause.clone(), |node| cause.on_node(node));
+                return CHECK.block(cause.into(), UnblockCondition::FreshProbe(*kind));
             }
         }
     }
-    Ok(reason!("{asked} answers, the oldest {oldest} old", asked, oldest))
+    Ok(reason!("{asked} answers, the oldest {oldest} old", asked = count, oldest))
 }

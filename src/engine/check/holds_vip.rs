@@ -1,36 +1,36 @@
-//! Requirement: the node holds the VIP. defib knows the holder by the certificate that answers there, or by the word of
-//! its machine.
+//! Requirement: the node holds the VIP. The holder is identified by the certificate served at the VIP, or by the
+//! machine's own report.
 
-use super::{Case, Check, Hold, Lift};
-use crate::observation::{ProbeKind, Target};
-use crate::reason::{Reason, reason};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "holds-vip",
-    meaning: "the node holds the virtual address (VIP)",
+    description: "the node holds the virtual address (VIP)",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     vec![
-        (Target::Vip(case.view.cluster.clone()), ProbeKind::Vip),
-        // Asked of the patient alone: another machine may be one that hangs.
-        (case.target(), ProbeKind::TalosIdentity),
+        (ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip),
+        // Probe only the target node: another machine may be hung.
+        (ctx.probe_target(), ProbeKind::TalosIdentity),
     ]
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let reason = match case.view.vip_holder() {
-        Some(holder) if holder == case.patient => {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let reason = match ctx.view.vip_holder() {
+        Some(holder) if holder == ctx.target_node => {
             return Ok(reason!("{holder} holds the VIP", holder));
         }
         Some(holder) => {
-            let reason = reason!("{holder} holds the VIP, not {node}", holder, node = case.patient);
-            return CHECK.hold(reason, Lift::Elsewhere);
+            let reason = reason!("{holder} holds the VIP, not {node}", holder, node = ctx.target_node);
+            return CHECK.block(reason, UnblockCondition::NotApplicable);
         }
         None => reason!("defib cannot tell which node holds the VIP"),
     };
-    CHECK.hold(reason, case.answer(ProbeKind::Vip))
+    CHECK.block(reason, ctx.wait_for_probe(ProbeKind::Vip))
 }

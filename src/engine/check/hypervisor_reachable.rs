@@ -1,53 +1,56 @@
-//! Requirement: the hypervisor answers about the node's virtual machine, and is not known to refuse defib's orders.
+//! Requirement: the hypervisor reports on the node's VM and is not known to reject defib's requests.
 
-use super::{Case, Check, Hold, Lift};
-use crate::observation::{HypervisorHost, Obeys, ProbeKind, Target, VirtualMachine};
-use crate::reason::{Reason, reason};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
+use crate::observation::{HypervisorHost, ProbeKind, ProbeTarget, VirtualMachine, VmPermissions};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "hypervisor-reachable",
-    meaning: "the hypervisor answers about the node's VM, and accepts the token that acts (`hypervisors` in defib.yaml)",
+    description: "the hypervisor answers about the node's VM, and accepts the token that acts (`hypervisors` in defib.yaml)",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::HypervisorVm;
+const PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    vec![(case.target(), KIND)]
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.probe_target(), PROBE)]
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    match case.view.get::<HypervisorHost>(case.patient).map(|host| &host.obeys) {
-        Ok(Obeys::NoToken) => {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    match ctx.view.get::<HypervisorHost>(ctx.target_node).map(|host| &host.permissions) {
+        Ok(VmPermissions::NoToken) => {
             let reason = reason!(
                 "defib has no token that may act on the VM of {node}. Set `act` under `hypervisors:`",
-                node = case.patient
+                node = ctx.target_node
             );
-            return CHECK.hold(reason, Lift::Person);
+            return CHECK.block(reason, UnblockCondition::OperatorChange);
         }
-        Ok(Obeys::Refuses(said)) => {
+        Ok(VmPermissions::Denied(message)) => {
+            let reason = reason!(
+                "the hypervisor of {node} refuses defib's token that acts: {said}",
+                node = ctx.target_node,
+                said = message
+            );
+            return CHECK.block(reason, UnblockCondition::OperatorChange);
+        }
+        Ok(VmPermissions::PowerOnly) if ctx.playbook.only_raises_cpu_share() => {
             let reason =
-                reason!("the hypervisor of {node} refuses defib's token that acts: {said}", node = case.patient, said);
-            return CHECK.hold(reason, Lift::Person);
+                reason!("defib's token that acts lacks VM.Config.CPU on the VM of {node}", node = ctx.target_node);
+            return CHECK.block(reason, UnblockCondition::OperatorChange);
         }
-        Ok(Obeys::OnlyPower) if case.playbook.only_prioritises() => {
-            let reason =
-                reason!("defib's token that acts lacks VM.Config.CPU on the VM of {node}", node = case.patient);
-            return CHECK.hold(reason, Lift::Person);
-        }
-        Ok(Obeys::Yes | Obeys::OnlyPower) | Err(_) => {}
+        Ok(VmPermissions::Full | VmPermissions::PowerOnly) | Err(_) => {}
     }
-    match case.view.get::<VirtualMachine>(case.patient) {
-        Ok(vm) => Ok(reason!("{host} answers about the VM of {node}", host = vm.host, node = case.patient)),
-        Err(why) if why.not_asked().is_some() => {
-            let reason = reason!("defib has no access to the hypervisor of {node}", node = case.patient);
-            CHECK.hold(reason, case.answer(KIND))
+    match ctx.view.get::<VirtualMachine>(ctx.target_node) {
+        Ok(vm) => Ok(reason!("{host} answers about the VM of {node}", host = vm.host, node = ctx.target_node)),
+        Err(cause) if cause.unconfigured_probe().is_some() => {
+            let reason = reason!("defib has no access to the hypervisor of {node}", node = ctx.target_node);
+            CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
-        Err(why) => CHECK.hold(
-            reason!("the hypervisor of {node} does not answer: {why}", node = case.patient, why),
-            case.answer(KIND),
+        Err(cause) => CHECK.block(
+            reason!("the hypervisor of {node} does not answer: {why}", node = ctx.target_node, why = cause),
+            ctx.wait_for_probe(PROBE),
         ),
     }
 }

@@ -1,157 +1,164 @@
 //! Guard: defib acts on the machine that the playbook names.
 //!
-//! A node is a name and an address that an operator wrote down, and either may be wrong. Two addresses are swapped, an
-//! address moved to another machine, or a load balancer answers with another machine each time. defib would then find a
-//! fault on one node and act on another. So the machine at the address must show who it is, over a connection made for
-//! that, again for each decision. Its host name must be the node's, its certificate must be its own, and the etcd
-//! member at that address must be the one that its Talos reports. If the address of one node leads to another node,
-//! defib changes neither. Any machine that answered there within five minutes counts, too, because a load balancer
-//! gives the right machine now and then. If a node's name is no host name, the program has replaced the machine's first
-//! host name by the node's name.
+//! A node is a name and an address from the configuration, and either may be wrong: two addresses are swapped, an
+//! address moved to another machine, or a load balancer reaches a different machine each time. defib would then find a
+//! fault on one node and act on another. So for each decision the machine at the address must identify itself over a
+//! new connection. Its host name must be the node's, its certificate must be its own, and the etcd member at that
+//! address must be the one that its Talos reports. If one node's address leads to another node, defib changes neither.
+//! Any machine that responded at the address within five minutes also counts, because a load balancer sometimes picks
+//! the right machine. If a node's name is not a host name, the binary has replaced the machine's first host name with
+//! the node's name.
 //!
-//! A machine that stands still or gets no CPU time cannot show who it is. defib then acts through the hypervisor, which
-//! knows the machine by its VM number and not by an address. So a missing answer does not block, unless that number
-//! comes only from the configuration. Left out: whether the order itself reaches the same machine. `client::talos`
-//! checks that on the connection that carries the order.
+//! A frozen or CPU-starved machine cannot identify itself. defib then acts through the hypervisor, which addresses the
+//! machine by VM ID. A missing response therefore does not block, unless that ID comes only from the configuration.
+//! This guard does not check that the action itself reaches the same machine: `client::talos` checks that on the
+//! connection that carries the request.
 
 use std::time::Duration;
 
-use super::{Case, Check, Hold, Lift};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::action::{Action, ActionClass};
-use crate::observation::{EtcdStatus, Identity, ProbeKind, Target, VirtualMachine};
-use crate::reason::{Reason, reason};
+use crate::observation::{EtcdStatus, MachineIdentity, ProbeKind, ProbeTarget, VirtualMachine};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "identity",
-    meaning: "the right machine answers at the node's address: its host name, certificate and etcd member are the node's own, no other node's address leads to it, and no other machine answered there within five minutes",
+    description: "the right machine answers at the node's address: its host name, certificate and etcd member are the node's own, no other node's address leads to it, and no other machine answered there within five minutes",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::TalosIdentity;
+const PROBE: ProbeKind = ProbeKind::TalosIdentity;
 
-/// A machine that answered at an address within this time may answer there again.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(5 * 60);
+/// A machine that responded at an address within this window may respond there again.
+const IDENTITY_MISMATCH_WINDOW: Duration = Duration::from_secs(5 * 60);
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    if case.playbook.class() == ActionClass::Harmless {
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    if ctx.playbook.class() == ActionClass::Harmless {
         return Vec::new();
     }
-    case.everywhere(KIND).chain([(case.target(), ProbeKind::EtcdStatus)]).collect()
+    ctx.on_all_nodes(PROBE).chain([(ctx.probe_target(), ProbeKind::EtcdStatus)]).collect()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let (view, patient) = (&case.view, case.patient);
-    if case.playbook.class() == ActionClass::Harmless {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let (view, target_node) = (&ctx.view, ctx.target_node);
+    if ctx.playbook.class() == ActionClass::Harmless {
         return Ok(reason!("it changes nothing"));
     }
-    if !view.settings.sources.contains(&KIND) && !reached_from_beneath(case) {
+    if !view.settings.enabled_probes.contains(&PROBE) && !acts_via_hypervisor(ctx) {
         let reason = reason!(
             "before defib changes {patient}, Talos must show that this is the right machine. Set `talos` in defib.yaml",
-            patient
+            patient = target_node
         );
-        return CHECK.hold(reason, Lift::Person);
+        return CHECK.block(reason, UnblockCondition::OperatorChange);
     }
-    // A change of etcd's data goes through every member.
-    let everywhere = matches!(case.playbook.class(), ActionClass::Data | ActionClass::Erasing);
+    // A change to etcd's data involves every member.
+    let all_nodes = matches!(ctx.playbook.class(), ActionClass::Data | ActionClass::Erasing);
     for node in view.nodes() {
-        let Ok(who) = view.get::<Identity>(node) else { continue };
-        if !who.is(node) && (node == patient || who.is(patient) || everywhere) {
-            let way_out = if view.nodes().iter().any(|node| who.is(node)) {
+        let Ok(identity) = view.get::<MachineIdentity>(node) else { continue };
+        if !identity.matches_node(node) && (node == target_node || identity.matches_node(target_node) || all_nodes) {
+            let hint = if view.nodes().iter().any(|node| identity.matches_node(node)) {
                 "correct the nodes' addresses in defib.yaml. Two may be swapped"
             } else {
                 "give the node the host name and the address of its machine in defib.yaml"
             };
-            return CHECK.hold(
+            return CHECK.block(
                 reason!(
                     "{machine} answers at the address of {node}; {way_out}",
-                    machine = who.host_name,
+                    machine = identity.host_name,
                     node,
-                    way_out
+                    way_out = hint
                 ),
-                Lift::Person,
+                UnblockCondition::OperatorChange,
             );
         }
     }
-    if case.playbook.orders_beneath()
-        && let Ok(vm) = view.get::<VirtualMachine>(patient)
+    if ctx.playbook.uses_hypervisor()
+        && let Ok(vm) = view.get::<VirtualMachine>(target_node)
         && vm.unverified
     {
         let reason = reason!(
             "only `vm` in defib.yaml says that VM {id} is {patient}: defib has not seen the UUID of {patient} yet. If you are sure, act on {host} yourself",
             id = vm.id,
-            patient,
+            patient = target_node,
             host = vm.host
         );
-        return CHECK.hold(reason, Lift::Person);
+        return CHECK.block(reason, UnblockCondition::OperatorChange);
     }
-    let who = match view.get::<Identity>(patient) {
-        Ok(who) => who,
-        Err(_) if reached_from_beneath(case) => {
-            return Ok(reason!("{patient} does not answer, and its hypervisor knows its VM by number", patient));
+    let identity = match view.get::<MachineIdentity>(target_node) {
+        Ok(identity) => identity,
+        Err(_) if acts_via_hypervisor(ctx) => {
+            return Ok(reason!(
+                "{patient} does not answer, and its hypervisor knows its VM by number",
+                patient = target_node
+            ));
         }
-        Err(why) => {
-            return CHECK.hold(
+        Err(cause) => {
+            return CHECK.block(
                 reason!(
                     "before defib changes {patient}, Talos must show that this is the right machine, and it does not answer: {why}",
-                    patient,
-                    why
+                    patient = target_node,
+                    why = cause
                 ),
-                Lift::Fresh(KIND),
+                UnblockCondition::FreshProbe(PROBE),
             );
         }
     };
-    it_is_the_patient(case, who)?;
-    Ok(reason!("{machine} answers at the address of {patient}", machine = who.host_name, patient))
+    check_identity_matches(ctx, identity)?;
+    Ok(reason!("{machine} answers at the address of {patient}", machine = identity.host_name, patient = target_node))
 }
 
-/// The machine that answers has the node's name, and nothing shows that it is another machine.
-fn it_is_the_patient(case: &Case<'_>, who: &Identity) -> Result<(), Hold> {
-    let (view, patient) = (&case.view, case.patient);
-    if let Some(twin) = view.nodes().iter().find(|node| *node != patient && who.is(node)) {
-        let reason = reason!("{patient} and {twin} have the same host name. Give each machine its own", patient, twin);
-        return CHECK.hold(reason, Lift::Person);
+/// Checks that the responding machine has the node's name and that nothing indicates a different machine.
+fn check_identity_matches(ctx: &CheckContext<'_>, identity: &MachineIdentity) -> Result<(), Blocker> {
+    let (view, target_node) = (&ctx.view, ctx.target_node);
+    if let Some(duplicate) = view.nodes().iter().find(|node| *node != target_node && identity.matches_node(node)) {
+        let reason = reason!(
+            "{patient} and {twin} have the same host name. Give each machine its own",
+            patient = target_node,
+            twin = duplicate
+        );
+        return CHECK.block(reason, UnblockCondition::OperatorChange);
     }
-    if !who.shows_its_own() {
+    if !identity.has_matching_certificate() {
         let reason = reason!(
             "the machine at the address of {patient} has a certificate for {machine}. Correct the address in defib.yaml",
-            patient,
-            machine = who.certificate_name
+            patient = target_node,
+            machine = identity.certificate_name
         );
-        return CHECK.hold(reason, Lift::Person);
+        return CHECK.block(reason, UnblockCondition::OperatorChange);
     }
-    let member = view.get::<EtcdStatus>(patient).ok().map(|status| status.member_id).filter(|id| *id != 0);
-    if let (Some(own), Some(other)) = (who.member_id, member)
-        && own != other
+    let member = view.get::<EtcdStatus>(target_node).ok().map(|status| status.member_id).filter(|id| *id != 0);
+    if let (Some(talos_id), Some(etcd_id)) = (identity.member_id, member)
+        && talos_id != etcd_id
     {
         let reason = reason!(
             "Talos on {patient} reports etcd member {own}, but member {other} answers at its address. Correct the address in defib.yaml",
-            patient,
-            own = format!("{own:x}"),
-            other = format!("{other:x}")
+            patient = target_node,
+            own = format!("{talos_id:x}"),
+            other = format!("{etcd_id:x}")
         );
-        return CHECK.hold(reason, Lift::Person);
+        return CHECK.block(reason, UnblockCondition::OperatorChange);
     }
-    if let Some((other, at)) = view.world.strangers.get(patient) {
+    if let Some((other_machine, at)) = view.store.foreign_machines.get(target_node) {
         let ago = view.now.since(*at);
-        if ago < ANSWERED_WITHIN {
+        if ago < IDENTITY_MISMATCH_WINDOW {
             let reason = reason!(
                 "{other} answered at the address of {patient} {ago} ago. The address may be a load balancer's, or move between machines",
-                other,
-                patient,
+                other = other_machine,
+                patient = target_node,
                 ago
             );
-            return CHECK.hold(reason, Lift::At(view.now + (ANSWERED_WITHIN - ago)));
+            return CHECK.block(reason, UnblockCondition::At(view.now + (IDENTITY_MISMATCH_WINDOW - ago)));
         }
     }
     Ok(())
 }
 
-/// Every step that changes anything is an order to the hypervisor, which reports that the machine stands still. Or the
-/// playbook only gives the machine more CPU time, and takes nothing from it.
-fn reached_from_beneath(case: &Case<'_>) -> bool {
-    let beneath = |step: &Action| step.class() == ActionClass::Harmless || matches!(step, Action::Vm { .. });
-    case.playbook.only_prioritises()
-        || case.playbook.steps.iter().all(beneath) && case.view.ill_beneath(case.patient).is_some()
+/// Whether the playbook needs only the hypervisor: every mutating step is a VM operation and the hypervisor reports the
+/// VM as not running normally, or the playbook only raises the VM's CPU weight.
+fn acts_via_hypervisor(ctx: &CheckContext<'_>) -> bool {
+    let is_hypervisor_step = |step: &Action| step.class() == ActionClass::Harmless || matches!(step, Action::Vm { .. });
+    ctx.playbook.only_raises_cpu_share()
+        || ctx.playbook.steps.iter().all(is_hypervisor_step) && ctx.view.vm_health_problem(ctx.target_node).is_some()
 }

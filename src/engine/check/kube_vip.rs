@@ -3,80 +3,83 @@
 //!
 //! kube-vip may serve only Services, or run in a namespace that defib does not list. So `vip-provider` decides first.
 
-use super::{Case, Check, Hold, Lift};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::action::RestartableContainer;
-use crate::observation::{Container, ProbeKind, Target};
-use crate::reason::{Reason, reason};
+use crate::observation::{PodContainer, ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
 use crate::settings::VipProvider;
 
-pub(crate) static RUNS: Check = Check {
+pub(crate) static RUNNING_CHECK: SafetyCheck = SafetyCheck {
     name: "kube-vip-runs",
-    meaning: "kube-vip runs on the node",
+    description: "kube-vip runs on the node",
     takes_duration: false,
-    needs,
-    judge: judge_runs,
+    required_probes,
+    evaluate: evaluate_running,
 };
 
-pub(crate) static ABSENT: Check = Check {
+pub(crate) static ABSENT_CHECK: SafetyCheck = SafetyCheck {
     name: "no-kube-vip",
-    meaning: "the node has no kube-vip container, so Talos manages the virtual address (VIP)",
+    description: "the node has no kube-vip container, so Talos manages the virtual address (VIP)",
     takes_duration: false,
-    needs,
-    judge: judge_absent,
+    required_probes,
+    evaluate: evaluate_absent,
 };
 
-const KIND: ProbeKind = ProbeKind::TalosContainers;
+const PROBE: ProbeKind = ProbeKind::TalosContainers;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    vec![(case.target(), KIND)]
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.probe_target(), PROBE)]
 }
 
-fn is_kube_vip(container: &&Container) -> bool {
+fn is_kube_vip(container: &&PodContainer) -> bool {
     container.name == RestartableContainer::KubeVip.name()
 }
 
-fn containers<'a>(case: &Case<'a>, check: &'static str) -> Result<&'a [Container], Hold> {
-    let known = case.view.get::<Vec<Container>>(case.patient).map(Vec::as_slice);
-    known.map_err(|why| {
-        let reason = reason!("defib cannot list the containers on {node}: {why}", node = case.patient, why);
-        Hold { check, reason, lifts: case.answer(KIND) }
+fn node_containers<'a>(ctx: &CheckContext<'a>, check: &'static str) -> Result<&'a [PodContainer], Blocker> {
+    let listed = ctx.view.get::<Vec<PodContainer>>(ctx.target_node).map(Vec::as_slice);
+    listed.map_err(|cause| {
+        let reason = reason!("defib cannot list the containers on {node}: {why}", node = ctx.target_node, why = cause);
+        Blocker { check, reason, unblock_condition: ctx.wait_for_probe(PROBE) }
     })
 }
 
-fn judge_runs(case: &Case<'_>) -> Result<Reason, Hold> {
-    let node = case.patient;
-    if matches!(case.view.settings.vip_provider, Some(VipProvider::Talos | VipProvider::Keepalived)) {
+fn evaluate_running(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let node = ctx.target_node;
+    if matches!(ctx.view.settings.vip_provider, Some(VipProvider::Talos | VipProvider::Keepalived)) {
         let reason = reason!("`vip-provider` is not kube-vip, so this playbook does not apply");
-        return RUNS.hold(reason, Lift::Elsewhere);
+        return RUNNING_CHECK.block(reason, UnblockCondition::NotApplicable);
     }
-    let mut own = containers(case, RUNS.name)?.iter().filter(is_kube_vip).peekable();
-    let absent = own.peek().is_none();
-    if own.any(|one| one.running) {
+    let mut kube_vip = node_containers(ctx, RUNNING_CHECK.name)?.iter().filter(is_kube_vip).peekable();
+    let absent = kube_vip.peek().is_none();
+    if kube_vip.any(|container| container.running) {
         return Ok(reason!("kube-vip runs on {node}", node));
     }
     if absent {
-        return RUNS.hold(reason!("{node} has no kube-vip, so this playbook does not apply", node), Lift::Elsewhere);
+        return RUNNING_CHECK.block(
+            reason!("{node} has no kube-vip, so this playbook does not apply", node),
+            UnblockCondition::NotApplicable,
+        );
     }
-    RUNS.hold(reason!("kube-vip is not running on {node}", node), Lift::Patient)
+    RUNNING_CHECK.block(reason!("kube-vip is not running on {node}", node), UnblockCondition::NodeStateChange)
 }
 
-fn judge_absent(case: &Case<'_>) -> Result<Reason, Hold> {
-    match case.view.settings.vip_provider {
+fn evaluate_absent(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    match ctx.view.settings.vip_provider {
         Some(VipProvider::Talos) => return Ok(reason!("`vip-provider` says that Talos manages the VIP")),
         Some(_) => {
             let reason = reason!("`vip-provider` is not talos, so this playbook does not apply");
-            return ABSENT.hold(reason, Lift::Elsewhere);
+            return ABSENT_CHECK.block(reason, UnblockCondition::NotApplicable);
         }
         None => {}
     }
-    match containers(case, ABSENT.name)?.iter().find(is_kube_vip) {
-        None => Ok(reason!("{node} has no kube-vip, so Talos manages the VIP", node = case.patient)),
+    match node_containers(ctx, ABSENT_CHECK.name)?.iter().find(is_kube_vip) {
+        None => Ok(reason!("{node} has no kube-vip, so Talos manages the VIP", node = ctx.target_node)),
         Some(_) => {
             let reason = reason!(
                 "kube-vip manages the VIP on {node}, not Talos, so this playbook does not apply",
-                node = case.patient
+                node = ctx.target_node
             );
-            ABSENT.hold(reason, Lift::Elsewhere)
+            ABSENT_CHECK.block(reason, UnblockCondition::NotApplicable)
         }
     }
 }

@@ -1,97 +1,108 @@
 //! Requirement: all other etcd members agree that the node's member is lost. Either they no longer list it, or the
-//! alarm CORRUPT names it alone. If a member is not configured, does not answer or disagrees, an operator must look
-//! first.
+//! CORRUPT alarm names only this member. If a member is not configured, does not respond or disagrees, an operator must
+//! investigate first.
 
 use std::collections::BTreeSet;
 
-use super::{Case, Check, Hold, Lift};
-use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, Target};
-use crate::reason::{Reason, reason};
-use crate::view::View;
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
+use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+use crate::view::ClusterView;
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "member-lost",
-    meaning: "all other members of etcd answer and agree that the node's member is no longer in etcd, or the alarm CORRUPT names it alone",
+    description: "all other members of etcd answer and agree that the node's member is no longer in etcd, or the alarm CORRUPT names it alone",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KINDS: [ProbeKind; 2] = [ProbeKind::EtcdStatus, ProbeKind::EtcdMembers];
+const PROBES: [ProbeKind; 2] = [ProbeKind::EtcdStatus, ProbeKind::EtcdMembers];
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    KINDS.into_iter().flat_map(|kind| case.everywhere(kind)).collect()
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    PROBES.into_iter().flat_map(|kind| ctx.on_all_nodes(kind)).collect()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    lost(&case.view, case.patient).map_err(|reason| {
-        let missing = KINDS.into_iter().find(|kind| !case.view.settings.sources.contains(kind));
-        Hold { check: CHECK.name, reason, lifts: missing.map_or(Lift::Patient, Lift::Configured) }
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    confirm_member_lost(&ctx.view, ctx.target_node).map_err(|reason| {
+        let missing = PROBES.into_iter().find(|kind| !ctx.view.settings.enabled_probes.contains(kind));
+        Blocker {
+            check: CHECK.name,
+            reason,
+            unblock_condition: missing.map_or(UnblockCondition::NodeStateChange, UnblockCondition::ProbeConfigured),
+        }
     })
 }
 
-/// Why the node's member is lost to the others.
+/// Returns the evidence that the node's member is lost to its peers.
 ///
 /// # Errors
-/// Why defib cannot say that.
-pub(super) fn lost(view: &View<'_>, patient: &NodeName) -> Result<Reason, Reason> {
-    let peers: Vec<&NodeName> = view.nodes().iter().filter(|node| *node != patient).collect();
-    let mut known: Vec<(&EtcdStatus, &EtcdMembers)> = Vec::new();
+/// Returns the reason why that cannot be established.
+pub(super) fn confirm_member_lost(
+    view: &ClusterView<'_>,
+    target_node: &NodeName,
+) -> Result<ReasonMessage, ReasonMessage> {
+    let peers: Vec<&NodeName> = view.nodes().iter().filter(|node| *node != target_node).collect();
+    let mut reports: Vec<(&EtcdStatus, &EtcdMembers)> = Vec::new();
     for peer in &peers {
         let status = view.get::<EtcdStatus>(peer)?;
         let list = view.get::<EtcdMembers>(peer)?;
-        known.push((status, list));
+        reports.push((status, list));
     }
-    let ids = |list: &EtcdMembers| list.members.iter().map(|member| member.id).collect::<BTreeSet<u64>>();
-    let listed = known.first().map(|(_, list)| ids(list)).ok_or_else(|| reason!("etcd has no other member"))?;
-    if known.iter().any(|(_, list)| ids(list) != listed) {
+    let member_ids = |list: &EtcdMembers| list.members.iter().map(|member| member.id).collect::<BTreeSet<u64>>();
+    let listed =
+        reports.first().map(|(_, list)| member_ids(list)).ok_or_else(|| reason!("etcd has no other member"))?;
+    if reports.iter().any(|(_, list)| member_ids(list) != listed) {
         return Err(reason!("the other members of etcd list different members"));
     }
-    let own: BTreeSet<u64> = known.iter().map(|(status, _)| status.member_id).collect();
-    if own.len() != peers.len() || !own.is_subset(&listed) {
+    let peer_ids: BTreeSet<u64> = reports.iter().map(|(status, _)| status.member_id).collect();
+    if peer_ids.len() != peers.len() || !peer_ids.is_subset(&listed) {
         return Err(reason!("the other members of etcd are not the ones that they list"));
     }
-    let answers = view.get::<EtcdStatus>(patient).ok().map(|status| status.member_id);
-    let others: Vec<u64> = listed.difference(&own).copied().collect();
-    match (others.as_slice(), answers) {
+    let reported_id = view.get::<EtcdStatus>(target_node).ok().map(|status| status.member_id);
+    let remaining_ids: Vec<u64> = listed.difference(&peer_ids).copied().collect();
+    match (remaining_ids.as_slice(), reported_id) {
         ([], None) => Ok(reason!(
             "{peers} list {listed} members of etcd, without this node's",
-            peers = named(&peers),
+            peers = join_names(&peers),
             listed = listed.len()
         )),
         ([], Some(id)) => {
-            Err(reason!("it answers as member {id}, which the other members do not list", id = hex(&[id])))
+            Err(reason!("it answers as member {id}, which the other members do not list", id = join_hex_ids(&[id])))
         }
-        ([id], Some(other)) if other != *id => Err(reason!(
+        ([id], Some(reported)) if reported != *id => Err(reason!(
             "it answers as member {other}, but the other members list {id}",
-            other = hex(&[other]),
-            id = hex(&[*id])
+            other = join_hex_ids(&[reported]),
+            id = join_hex_ids(&[*id])
         )),
         ([id], _) => {
-            let alarmed: BTreeSet<u64> =
-                known.iter().flat_map(|(status, _)| status.corrupt()).map(Option::unwrap_or_default).collect();
+            let alarmed: BTreeSet<u64> = reports
+                .iter()
+                .flat_map(|(status, _)| status.corrupt_members())
+                .map(Option::unwrap_or_default)
+                .collect();
             match alarmed.into_iter().collect::<Vec<u64>>().as_slice() {
                 [] => Err(reason!("the other members of etcd list it and report no corrupt data")),
-                [one] if one == id => {
-                    Ok(reason!("the CORRUPT alarm names this node's member {id} alone", id = hex(&[*id])))
+                [alarmed_id] if alarmed_id == id => {
+                    Ok(reason!("the CORRUPT alarm names this node's member {id} alone", id = join_hex_ids(&[*id])))
                 }
-                named => Err(reason!(
+                alarmed_ids => Err(reason!(
                     "the CORRUPT alarm names {named}, not this node's member {id} alone",
-                    named = hex(named),
-                    id = hex(&[*id])
+                    named = join_hex_ids(alarmed_ids),
+                    id = join_hex_ids(&[*id])
                 )),
             }
         }
-        (several, _) => {
-            Err(reason!("etcd has {several} members that defib.yaml does not name", several = several.len() - 1))
+        (unknown_ids, _) => {
+            Err(reason!("etcd has {several} members that defib.yaml does not name", several = unknown_ids.len() - 1))
         }
     }
 }
 
-fn named(nodes: &[&NodeName]) -> String {
+fn join_names(nodes: &[&NodeName]) -> String {
     nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-fn hex(ids: &[u64]) -> String {
+fn join_hex_ids(ids: &[u64]) -> String {
     ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(", ")
 }

@@ -1,105 +1,112 @@
-//! Requirement: the API server and etcd were not killed twice for lack of memory, lately or since this playbook last
-//! ran. If they were, they will be killed again: the machine is too small, and needs memory, not a restart. Kills on a
-//! machine that has got more memory since do not count.
+//! Requirement: the API server and etcd were not OOM-killed twice, either recently or since this playbook last ran.
+//! Otherwise they will be killed again: the machine needs more memory, not a restart. Kills from before a memory
+//! increase do not count.
 //!
-//! Source: incident B of 2025-04. An API server grew to 1.5 GiB and more within a minute, on a machine of 3 GiB that
-//! also ran etcd and the kubelet. With 5 GiB it kept running. Only a known kill counts: a log that defib cannot read
-//! proves none.
+//! Source: incident B of 2025-04. An API server grew beyond 1.5 GiB within a minute on a 3 GiB machine that also ran
+//! etcd and the kubelet. With 5 GiB it kept running. Only a known kill counts: an unreadable log proves nothing.
 
 use std::time::Duration;
 
-use super::{Case, Check, Hold, Lift};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::diagnosis::memory::{self, ETCD, MIB};
-use crate::observation::{APISERVER, OomKill, ProbeKind, TalosMachine, Target};
-use crate::reason::{Reason, reason};
+use crate::observation::{APISERVER, OomKill, ProbeKind, ProbeTarget, TalosMachine};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "memory-suffices",
-    meaning: "the API server and etcd were not OOM-killed twice within 10 minutes, nor twice since this playbook ran on the node within the last hour. Kills before the machine got more memory do not count",
+    description: "the API server and etcd were not OOM-killed twice within 10 minutes, nor twice since this playbook ran on the node within the last hour. Kills before the machine got more memory do not count",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::TalosDmesg;
+const PROBE: ProbeKind = ProbeKind::TalosDmesg;
 /// Kills count for this long after a run. After that the playbook's limits allow the next one.
-const WITHIN: Duration = Duration::from_secs(3_600);
-/// One kill may still concern the process from before the run. A second one shows that it goes on.
-const KILLS: usize = 2;
+const AFTER_RUN_WINDOW: Duration = Duration::from_secs(3_600);
+/// One kill may still be of the process from before the run. A second shows that the problem continues.
+const KILL_THRESHOLD: usize = 2;
 /// Without a run, kills count for this long: twice the longest back-off of a kubelet.
-const LATELY: Duration = Duration::from_secs(600);
+const RECENT_WINDOW: Duration = Duration::from_secs(600);
 
-/// defib must have asked again; an answer is not required.
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    vec![(case.target(), KIND)]
+/// The probe must be repeated, but need not succeed.
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.probe_target(), PROBE)]
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let (view, node, playbook) = (&case.view, case.patient, &case.playbook.name);
-    let revived = case.ledger.last_run(view.cluster, node, playbook, case.now).filter(|ago| *ago < WITHIN);
-    let kills = memory::kills(view, node);
-    let vital = |within: Duration| -> Vec<(&OomKill, Duration)> {
-        kills.iter().flatten().filter(|(kill, ago)| memory::is_vital(kill) && *ago < within).copied().collect()
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let (view, node, playbook) = (&ctx.view, ctx.target_node, &ctx.playbook.name);
+    let last_run_ago =
+        ctx.ledger.last_run_age(view.cluster, node, playbook, ctx.now).filter(|ago| *ago < AFTER_RUN_WINDOW);
+    let kills = memory::relevant_oom_kills(view, node);
+    let vital_kills = |within: Duration| -> Vec<(&OomKill, Duration)> {
+        kills
+            .iter()
+            .flatten()
+            .filter(|(kill, ago)| memory::is_critical_process(kill) && *ago < within)
+            .copied()
+            .collect()
     };
-    let (since, lately) = (revived.map(vital).unwrap_or_default(), vital(LATELY));
-    if let Some(revived) = revived.filter(|_| since.len() >= KILLS) {
+    let (since_run, recent) = (last_run_ago.map(vital_kills).unwrap_or_default(), vital_kills(RECENT_WINDOW));
+    if let Some(revived) = last_run_ago.filter(|_| since_run.len() >= KILL_THRESHOLD) {
         let reason = reason!(
             "{process} was OOM-killed {times} times since {playbook} ran {revived} ago{size}. {advice}",
-            process = processes(&since),
-            times = since.len(),
+            process = killed_processes(&since_run),
+            times = since_run.len(),
             playbook,
             revived,
-            size = size(&since),
-            advice = advice(case, &since)
+            size = size_suffix(&since_run),
+            advice = memory_advice(ctx, &since_run)
         );
-        return CHECK.hold(reason, Lift::At(view.now + (WITHIN - revived)));
+        return CHECK.block(reason, UnblockCondition::At(view.now + (AFTER_RUN_WINDOW - revived)));
     }
-    if let Some((_, ago)) = lately.iter().rev().nth(KILLS - 1) {
+    if let Some((_, ago)) = recent.iter().rev().nth(KILL_THRESHOLD - 1) {
         let reason = reason!(
             "{process} was OOM-killed {times} times within {within}{size}. {advice}",
-            process = processes(&lately),
-            times = lately.len(),
-            within = LATELY,
-            size = size(&lately),
-            advice = advice(case, &lately)
+            process = killed_processes(&recent),
+            times = recent.len(),
+            within = RECENT_WINDOW,
+            size = size_suffix(&recent),
+            advice = memory_advice(ctx, &recent)
         );
-        return CHECK.hold(reason, Lift::At(view.now + (LATELY - *ago)));
+        return CHECK.block(reason, UnblockCondition::At(view.now + (RECENT_WINDOW - *ago)));
     }
-    Ok(match (revived, &kills) {
-        (None, _) => reason!("{playbook} did not run on {node} within {within}", playbook, node, within = WITHIN),
+    Ok(match (last_run_ago, &kills) {
+        (None, _) => {
+            reason!("{playbook} did not run on {node} within {within}", playbook, node, within = AFTER_RUN_WINDOW)
+        }
         (Some(_), None) => reason!(
             "defib cannot tell whether {process} was OOM-killed ({why})",
             process = APISERVER,
-            why = view.why(node, KIND)
+            why = view.unknown_reason(node, PROBE)
         ),
         (Some(_), Some(_)) => reason!(
             "{process} was OOM-killed {times} times since the last run",
-            process = processes(&since),
-            times = since.len()
+            process = killed_processes(&since_run),
+            times = since_run.len()
         ),
     })
 }
 
-/// Who was killed.
-fn processes(kills: &[(&OomKill, Duration)]) -> String {
-    let was = |process: &str| kills.iter().any(|(kill, _)| kill.process == process);
-    match (was(APISERVER), was(ETCD)) {
+/// Names the killed processes.
+fn killed_processes(kills: &[(&OomKill, Duration)]) -> String {
+    let was_killed = |process: &str| kills.iter().any(|(kill, _)| kill.process == process);
+    match (was_killed(APISERVER), was_killed(ETCD)) {
         (true, true) => format!("{APISERVER} or {ETCD}"),
         (false, true) => ETCD.to_owned(),
         (_, false) => APISERVER.to_owned(),
     }
 }
 
-/// The size of the last one, to end a sentence.
-fn size(kills: &[(&OomKill, Duration)]) -> String {
+/// Formats the RSS of the last killed process as a sentence suffix.
+fn size_suffix(kills: &[(&OomKill, Duration)]) -> String {
     let last = kills.last().map(|(kill, _)| kill.rss_bytes).filter(|bytes| *bytes > 0);
     last.map_or_else(String::new, |bytes| format!(", last at {} MiB", bytes / MIB))
 }
 
-fn advice(case: &Case<'_>, kills: &[(&OomKill, Duration)]) -> String {
-    let node = case.patient;
-    match (kills.last(), case.view.get::<TalosMachine>(node)) {
-        (Some((last, _)), Ok(machine)) => memory::advice(node, last, machine.memory_total_bytes),
+fn memory_advice(ctx: &CheckContext<'_>, kills: &[(&OomKill, Duration)]) -> String {
+    let node = ctx.target_node;
+    match (kills.last(), ctx.view.get::<TalosMachine>(node)) {
+        (Some((last, _)), Ok(machine)) => memory::format_advice(node, last, machine.memory_total_bytes),
         _ => format!("Give {node} more memory"),
     }
 }

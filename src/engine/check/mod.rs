@@ -1,8 +1,8 @@
-//! Conditions that must be true before a step may start: the built-in guards, which no playbook can turn off, and the
-//! requirements that a playbook names. Both are [`Check`]s, one in each file, with one line in a list.
+//! Preconditions of a step: the built-in guards, which no playbook can disable, and the requirements that a playbook
+//! names. Each is a [`SafetyCheck`] in its own file, registered in a list here.
 //!
-//! A check says in a few words why it passes, or returns a [`Hold`]. So a decision not to act is data, too, with its
-//! figures and with what would end the block. Left out: when and in which order defib judges (`cluster`).
+//! A check returns a short reason for passing, or a [`Blocker`]. A decision not to act is therefore data too, with its
+//! values and its unblock condition. `cluster` decides when and in which order checks are evaluated.
 
 mod another_apiserver_ready;
 mod apiserver_ready;
@@ -40,20 +40,20 @@ mod vm_undisturbed;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::command::Person;
-use crate::harm::Harm;
-use crate::hold::{Hold, Judgement, Lift};
-use crate::ledger::Ledger;
-use crate::observation::{NodeName, ProbeKind, Target};
-use crate::pause::Pause;
+use crate::blocker::{Blocker, CheckResults, UnblockCondition};
+use crate::command::OperatorRequest;
+use crate::ledger::ActionLedger;
+use crate::observation::{NodeName, ProbeKind, ProbeTarget};
+use crate::pause::ClusterPause;
 use crate::playbook::Playbook;
-use crate::reason::Reason;
-use crate::settings::Mode;
-use crate::time::Now;
-use crate::view::View;
+use crate::reason::ReasonMessage;
+use crate::regression::Regression;
+use crate::settings::OperatingMode;
+use crate::time::ClockReading;
+use crate::view::ClusterView;
 
-/// The guards, in the order in which they are judged and printed.
-pub static GUARDS: &[&Check] = &[
+/// The guards, in evaluation and display order.
+pub static GUARDS: &[&SafetyCheck] = &[
     &fresh::CHECK,
     &not_isolated::CHECK,
     &identity::CHECK,
@@ -68,49 +68,48 @@ pub static GUARDS: &[&Check] = &[
     &authority::CHECK,
 ];
 
-/// The guards in force: all of them. Only the test that proves that each guard is needed leaves one out
-/// (`tests/simulation`), and the replay of an old recording. Nothing that can act does, and `tests/tidy` checks that.
+/// The enabled guards, normally all. One is disabled only by the test that proves each guard necessary
+/// (`tests/simulation`) and when replaying an old recording. `tests/tidy` checks that code that can act never disables
+/// one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Guards {
-    without: Option<&'static str>,
+pub struct GuardSet {
+    disabled: Option<&'static str>,
 }
 
-impl Guards {
-    /// All guards but the one with this name; none if there is no such guard.
+impl GuardSet {
+    /// Returns all guards except the named one, or `None` if there is no such guard.
     #[must_use]
-    pub fn all_but(name: &str) -> Option<Guards> {
-        let without = GUARDS.iter().find(|guard| guard.name == name)?.name;
-        Some(Guards { without: Some(without) })
+    pub fn all_but(name: &str) -> Option<GuardSet> {
+        let disabled = GUARDS.iter().find(|guard| guard.name == name)?.name;
+        Some(GuardSet { disabled: Some(disabled) })
     }
 
-    /// The guards for the replay of a recording with these sources. Talos without the probe for its identity is only
-    /// possible in a recording of a version that had neither that probe nor its guard.
+    /// Returns the guards for replaying a recording with these sources. Talos probes without the identity probe occur
+    /// only in recordings from a version that had neither that probe nor its guard.
     #[must_use]
-    pub fn of_recording(sources: &BTreeSet<ProbeKind>) -> Guards {
-        let older = sources.contains(&ProbeKind::TalosServices) && !sources.contains(&ProbeKind::TalosIdentity);
-        Guards { without: older.then_some(identity::CHECK.name) }
+    pub fn of_recording(sources: &BTreeSet<ProbeKind>) -> GuardSet {
+        let is_legacy = sources.contains(&ProbeKind::TalosServices) && !sources.contains(&ProbeKind::TalosIdentity);
+        GuardSet { disabled: is_legacy.then_some(identity::CHECK.name) }
     }
 
-    /// The name of the guard that is left out.
     #[must_use]
-    pub fn left_out(self) -> Option<&'static str> {
-        self.without
+    pub fn disabled_guard(self) -> Option<&'static str> {
+        self.disabled
     }
 
-    /// The guards that are judged.
-    pub(crate) fn in_force(self) -> impl Iterator<Item = &'static Check> {
-        GUARDS.iter().copied().filter(move |guard| self.without != Some(guard.name))
+    pub(crate) fn enabled(self) -> impl Iterator<Item = &'static SafetyCheck> {
+        GUARDS.iter().copied().filter(move |guard| self.disabled != Some(guard.name))
     }
 
-    /// Whether old answers count as old, and a preflight asks again. The guard *fresh* stands for both, beside its
-    /// check.
-    pub(crate) fn wants_fresh(self) -> bool {
-        self.without != Some(fresh::CHECK.name)
+    /// Whether stale observations count as stale and the preflight probes again. The `fresh` guard controls both, in
+    /// addition to its own check.
+    pub(crate) fn requires_fresh_data(self) -> bool {
+        self.disabled != Some(fresh::CHECK.name)
     }
 }
 
-/// What playbooks may require, by name.
-pub static REQUIREMENTS: &[&Check] = &[
+/// The requirements that playbooks may name.
+pub static REQUIREMENTS: &[&SafetyCheck] = &[
     &talos_reachable::CHECK,
     &etcd_member_serving::CHECK,
     &no_ready_apiserver::CHECK,
@@ -124,8 +123,8 @@ pub static REQUIREMENTS: &[&Check] = &[
     &apiserver_ready::CHECK,
     &another_apiserver_ready::CHECK,
     &holds_vip::CHECK,
-    &kube_vip::RUNS,
-    &kube_vip::ABSENT,
+    &kube_vip::RUNNING_CHECK,
+    &kube_vip::ABSENT_CHECK,
     &vip_settled::CHECK,
     &memory_suffices::CHECK,
     &hypervisor_reachable::CHECK,
@@ -133,138 +132,140 @@ pub static REQUIREMENTS: &[&Check] = &[
     &vm_starved::CHECK,
 ];
 
-/// The requirement with this public name.
 #[must_use]
-pub fn requirement(name: &str) -> Option<&'static Check> {
+pub fn find_requirement(name: &str) -> Option<&'static SafetyCheck> {
     REQUIREMENTS.iter().copied().find(|check| check.name == name)
 }
 
-/// One condition.
+/// A named precondition: a guard or a requirement.
 #[derive(Debug)]
-pub struct Check {
+pub struct SafetyCheck {
     /// The public name, in kebab-case.
     pub name: &'static str,
     /// One sentence for the reference.
-    pub meaning: &'static str,
-    /// Whether a duration follows its name.
+    pub description: &'static str,
+    /// Whether the check takes a duration argument.
     pub takes_duration: bool,
-    /// The probes that it reads; they are asked again before a step.
-    pub needs: fn(&Case<'_>) -> Vec<(Target, ProbeKind)>,
-    /// The judgement: why it passes, or why it blocks.
-    pub judge: fn(&Case<'_>) -> Result<Reason, Hold>,
+    /// Returns the probes that the check reads. They are repeated before a step.
+    pub required_probes: fn(&CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)>,
+    /// Returns the reason for passing, or the blocker.
+    pub evaluate: fn(&CheckContext<'_>) -> Result<ReasonMessage, Blocker>,
 }
 
-impl Check {
-    /// The check does not pass.
+impl SafetyCheck {
+    /// Fails this check.
     ///
     /// # Errors
-    /// Always: the block, as a judgement returns it.
-    pub(crate) fn hold<T>(&self, reason: Reason, lifts: Lift) -> Result<T, Hold> {
-        Err(Hold { check: self.name, reason, lifts })
+    /// Always returns the blocker.
+    pub(crate) fn block<T>(&self, reason: ReasonMessage, unblock_condition: UnblockCondition) -> Result<T, Blocker> {
+        Err(Blocker { check: self.name, reason, unblock_condition })
     }
 }
 
-/// One playbook on one node at one time: what every check judges.
+/// The input of every check: one playbook on one node at one point in time.
 #[derive(Clone, Copy, Debug)]
-pub struct Case<'a> {
-    /// Everything known of the cluster.
-    pub view: View<'a>,
+pub struct CheckContext<'a> {
+    pub view: ClusterView<'a>,
     /// The playbook that would run.
     pub playbook: &'a Playbook,
-    /// The node that it would run on.
-    pub patient: &'a NodeName,
-    /// The other nodes on which the playbook's finding began at about the same time, and lasts: within a minute,
-    /// or within five if that makes most nodes.
-    pub alike: &'a [NodeName],
-    /// The guards in force.
-    pub guards: Guards,
-    /// The earlier runs.
-    pub ledger: &'a Ledger,
+    /// The node that the playbook would run on.
+    pub target_node: &'a NodeName,
+    /// The other nodes on which the playbook's finding began at about the same time and is still open: within one
+    /// minute, or within five if that covers most nodes.
+    pub similar_nodes: &'a [NodeName],
+    pub guards: GuardSet,
+    /// The history of earlier runs.
+    pub ledger: &'a ActionLedger,
     /// Whether defib may act.
-    pub mode: Mode,
-    /// The operator who asks for the run; none: defib itself.
-    pub person: Option<&'a Person>,
-    /// The pauses in force, each with what would end it.
-    pub pauses: &'a [(&'a Pause, Lift)],
-    /// The journal answers. Without it nothing can be reserved.
-    pub store_answers: bool,
-    /// What got worse after a step, until an operator acknowledges it.
-    pub harm: Option<&'a Harm>,
-    /// Another run that has not ended.
+    pub mode: OperatingMode,
+    /// The operator's request. `None` for an automatic run.
+    pub operator: Option<&'a OperatorRequest>,
+    /// The active pauses, each with its unblock condition.
+    pub pauses: &'a [(&'a ClusterPause, UnblockCondition)],
+    /// Whether the journal responds. Nothing can be reserved without it.
+    pub journal_available: bool,
+    /// A regression after an earlier step that no operator has acknowledged yet.
+    pub harm: Option<&'a Regression>,
+    /// Another run that is still in progress.
     pub other_run: Option<OtherRun<'a>>,
-    /// Both clocks.
-    pub now: Now,
-    /// The duration that follows the check's name, if it takes one.
+    pub now: ClockReading,
+    /// The check's duration argument, if it takes one.
     pub duration: Duration,
-    /// What must be fresh ([`Case::reads`]).
-    pub needs: &'a [(Target, ProbeKind)],
+    /// The probes that must be fresh ([`CheckContext::collect_required_probes`]).
+    pub required_probes: &'a [(ProbeTarget, ProbeKind)],
 }
 
-/// A run under way, with the names that people know.
+/// Identifies a run in progress in messages.
 #[derive(Clone, Copy, Debug)]
 pub struct OtherRun<'a> {
-    /// Its id.
     pub id: &'a str,
-    /// Its playbook.
     pub playbook: &'a str,
-    /// Its node.
     pub node: &'a NodeName,
 }
 
-impl Case<'_> {
-    /// The node as a target.
+impl CheckContext<'_> {
+    /// Returns the target node as a probe target.
     #[must_use]
-    pub fn target(&self) -> Target {
-        self.view.node(self.patient)
+    pub fn probe_target(&self) -> ProbeTarget {
+        self.view.node_target(self.target_node)
     }
 
-    /// This probe on every node.
-    pub fn everywhere(&self, kind: ProbeKind) -> impl Iterator<Item = (Target, ProbeKind)> + use<'_> {
-        self.view.nodes().iter().map(move |node| (self.view.node(node), kind))
+    pub fn on_all_nodes(&self, kind: ProbeKind) -> impl Iterator<Item = (ProbeTarget, ProbeKind)> + use<'_> {
+        self.view.nodes().iter().map(move |node| (self.view.node_target(node), kind))
     }
 
-    /// What ends a block that waits for this probe: an answer, or a source for it if the configuration has none.
+    /// Returns the unblock condition for a check that waits on this probe: a fresh result, or a configured source if
+    /// there is none.
     #[must_use]
-    pub fn answer(&self, kind: ProbeKind) -> Lift {
-        if self.view.settings.sources.contains(&kind) { Lift::Fresh(kind) } else { Lift::Configured(kind) }
+    pub fn wait_for_probe(&self, kind: ProbeKind) -> UnblockCondition {
+        if self.view.settings.enabled_probes.contains(&kind) {
+            UnblockCondition::FreshProbe(kind)
+        } else {
+            UnblockCondition::ProbeConfigured(kind)
+        }
     }
 
-    /// Every check of this case with its duration: the guards, then what the playbook requires.
-    pub fn checks(&self) -> impl Iterator<Item = (&'static Check, Duration)> + use<'_> {
-        let guards = self.guards.in_force().map(|guard| (guard, Duration::ZERO));
-        guards.chain(self.playbook.require.iter().map(|wanted| (wanted.check, wanted.duration.unwrap_or_default())))
+    /// Returns every check with its duration argument: the guards, then the playbook's requirements.
+    pub fn checks(&self) -> impl Iterator<Item = (&'static SafetyCheck, Duration)> + use<'_> {
+        let guards = self.guards.enabled().map(|guard| (guard, Duration::ZERO));
+        guards.chain(
+            self.playbook
+                .requirements
+                .iter()
+                .map(|requirement| (requirement.check, requirement.duration.unwrap_or_default())),
+        )
     }
 
-    /// What must be fresh: the probes of the finding, and those of every guard and requirement.
+    /// Returns the probes that must be fresh: those of the finding and of every guard and requirement.
     #[must_use]
-    pub fn reads(&self) -> Vec<(Target, ProbeKind)> {
-        let finding = self.playbook.when.finding.needs(&self.view, self.patient).into_iter();
-        let required = self.checks().flat_map(|(check, _)| (check.needs)(self));
-        let mut needs: Vec<_> = finding.chain(required).collect();
-        needs.sort_unstable();
-        needs.dedup();
-        needs
+    pub fn collect_required_probes(&self) -> Vec<(ProbeTarget, ProbeKind)> {
+        let finding_probes = self.playbook.trigger.finding.required_probes(&self.view, self.target_node).into_iter();
+        let check_probes = self.checks().flat_map(|(check, _)| (check.required_probes)(self));
+        let mut probes: Vec<_> = finding_probes.chain(check_probes).collect();
+        probes.sort_unstable();
+        probes.dedup();
+        probes
     }
 
-    /// Judges every check: what passed, and every block.
+    /// Evaluates every check and collects the passes and blockers.
     #[must_use]
-    pub fn judge(&self) -> Judgement {
-        let mut judgement = Judgement::default();
+    pub fn evaluate(&self) -> CheckResults {
+        let mut results = CheckResults::default();
         for (check, duration) in self.checks() {
-            match (check.judge)(&Case { duration, ..*self }) {
-                Ok(why) => judgement.passed.push((check.name, why)),
-                Err(Hold { lifts: Lift::Fresh(kind), check, reason }) => {
-                    judgement.holds.push(Hold { check, reason, lifts: self.answer(kind) });
+            match (check.evaluate)(&CheckContext { duration, ..*self }) {
+                Ok(reason) => results.passed.push((check.name, reason)),
+                Err(Blocker { unblock_condition: UnblockCondition::FreshProbe(kind), check, reason }) => {
+                    results.blockers.push(Blocker { check, reason, unblock_condition: self.wait_for_probe(kind) });
                 }
-                Err(hold) => judgement.holds.push(hold),
+                Err(blocker) => results.blockers.push(blocker),
             }
         }
-        judgement
+        results
     }
 }
 
 /// For checks that read no probe.
-fn nothing(_: &Case<'_>) -> Vec<(Target, ProbeKind)> {
+fn no_probes(_: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     Vec::new()
 }
 

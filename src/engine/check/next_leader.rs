@@ -1,90 +1,98 @@
-//! Requirement: another voter can lead. If the new leader is slow, too, leadership moves back, and each move stops
-//! every write for a moment.
+//! Requirement: another voter is fit to lead. If the new leader is slow too, leadership moves back, and each move
+//! briefly stalls all writes.
 
-use super::{Case, Check, Hold, Lift};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::diagnosis;
 use crate::diagnosis::etcd::corrupt;
-use crate::finding::{Subject, Verdict};
-use crate::observation::{EtcdStatus, NodeName, ProbeKind, Target};
-use crate::reason::{Reason, reason};
-use crate::view::View;
+use crate::finding::{FindingSubject, RuleVerdict};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
+use crate::view::ClusterView;
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "another-voter-fit",
-    meaning: "the node's etcd member is the leader, and another voter can take over: it follows this leader, answers reads, is at most 1000 entries behind, and has enough CPU, memory and disk speed",
+    description: "the node's etcd member is the leader, and another voter can take over: it follows this leader, answers reads, is at most 1000 entries behind, and has enough CPU, memory and disk speed",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-/// A member that is this many entries behind the leader would not answer for a while.
-const BEHIND_MAX: u64 = 1_000;
+/// A member this many entries behind the leader would be unresponsive for a while.
+const MAX_LAG_ENTRIES: u64 = 1_000;
 
-/// Findings that speak against a member as the new leader.
-const AGAINST: [&str; 4] = ["etcd-slow-disk", "etcd-starved", "host-starved", "machine-memory-short"];
+/// Findings that disqualify a member as the new leader.
+const DISQUALIFYING_FINDINGS: [&str; 4] = ["etcd-slow-disk", "etcd-starved", "host-starved", "machine-memory-short"];
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
     let kinds =
         [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics, ProbeKind::TalosMachine];
-    case.view.nodes().iter().flat_map(|node| kinds.map(|kind| (case.view.node(node), kind))).collect()
+    ctx.view.nodes().iter().flat_map(|node| kinds.map(|kind| (ctx.view.node_target(node), kind))).collect()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    match next_leader(&case.view, case.patient) {
-        Ok(heir) => Ok(reason!("{node} is etcd's leader, and {heir} can take over", node = case.patient, heir)),
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    match choose_next_leader(&ctx.view, ctx.target_node) {
+        Ok(successor) => {
+            Ok(reason!("{node} is etcd's leader, and {heir} can take over", node = ctx.target_node, heir = successor))
+        }
         Err(reason) => {
-            let lifts = match case.view.get::<EtcdStatus>(case.patient) {
-                Ok(own) if leads(own) => Lift::Patient,
-                Ok(_) => Lift::Elsewhere,
-                Err(_) if !may_lead(case) => Lift::Elsewhere,
-                Err(_) => case.answer(ProbeKind::EtcdStatus),
+            let unblock_condition = match ctx.view.get::<EtcdStatus>(ctx.target_node) {
+                Ok(status) if is_leader(status) => UnblockCondition::NodeStateChange,
+                Ok(_) => UnblockCondition::NotApplicable,
+                Err(_) if !may_be_leader(ctx) => UnblockCondition::NotApplicable,
+                Err(_) => ctx.wait_for_probe(ProbeKind::EtcdStatus),
             };
-            CHECK.hold(reason, lifts)
+            CHECK.block(reason, unblock_condition)
         }
     }
 }
 
-/// The node does not answer, and may be the leader: another member names a leader that does not answer, or no member
-/// answers.
-fn may_lead(case: &Case<'_>) -> bool {
-    let others = case.view.nodes().iter().filter(|node| *node != case.patient);
-    let others: Vec<&EtcdStatus> = others.filter_map(|node| case.view.get(node).ok()).collect();
-    let silent = |leader: u64| leader != 0 && others.iter().all(|one| one.member_id != leader);
-    others.is_empty() || others.iter().any(|one| silent(one.leader))
+/// Whether the unresponsive node may be the leader: another member names an unresponsive leader, or no member responds.
+fn may_be_leader(ctx: &CheckContext<'_>) -> bool {
+    let peers = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
+    let peers: Vec<&EtcdStatus> = peers.filter_map(|node| ctx.view.get(node).ok()).collect();
+    let is_unresponsive = |leader: u64| leader != 0 && peers.iter().all(|status| status.member_id != leader);
+    peers.is_empty() || peers.iter().any(|status| is_unresponsive(status.leader))
 }
 
-fn leads(own: &EtcdStatus) -> bool {
-    own.leader == own.member_id && own.member_id != 0
+fn is_leader(status: &EtcdStatus) -> bool {
+    status.leader == status.member_id && status.member_id != 0
 }
 
-/// The member that can lead instead of this node: the one that has applied most entries.
+/// Returns the best successor to this node as leader: the member with the highest applied index.
 ///
 /// # Errors
-/// Why no member can, or why none needs to.
-pub(crate) fn next_leader<'a>(view: &View<'a>, patient: &NodeName) -> Result<&'a NodeName, Reason> {
-    let own = view.get::<EtcdStatus>(patient)?;
-    if !leads(own) {
-        return Err(reason!("{patient} is not etcd's leader", patient));
+/// Returns the reason why no member can take over, or why none needs to.
+pub(crate) fn choose_next_leader<'a>(
+    view: &ClusterView<'a>,
+    target_node: &NodeName,
+) -> Result<&'a NodeName, ReasonMessage> {
+    let leader = view.get::<EtcdStatus>(target_node)?;
+    if !is_leader(leader) {
+        return Err(reason!("{patient} is not etcd's leader", patient = target_node));
     }
-    let mut fit: Option<(u64, &NodeName)> = None;
-    let mut unfit = Vec::new();
-    for node in view.nodes().iter().filter(|node| *node != patient) {
-        match stands_against(view, node, own) {
-            Ok(status) if fit.is_none_or(|(applied, _)| status.applied_index > applied) => {
-                fit = Some((status.applied_index, node));
+    let mut best: Option<(u64, &NodeName)> = None;
+    let mut rejected = Vec::new();
+    for node in view.nodes().iter().filter(|node| *node != target_node) {
+        match check_candidate(view, node, leader) {
+            Ok(status) if best.is_none_or(|(applied, _)| status.applied_index > applied) => {
+                best = Some((status.applied_index, node));
             }
             Ok(_) => {}
-            Err(why) => unfit.push(reason!("{node}: {why}", node, why)),
+            Err(rejection) => rejected.push(reason!("{node}: {why}", node, why = rejection)),
         }
     }
-    match fit {
+    match best {
         Some((_, node)) => Ok(node),
-        None if unfit.is_empty() => Err(reason!("{patient} is the only voter of etcd", patient)),
-        None => Err(reason!("no other member of etcd can take over: {unfit}", unfit)),
+        None if rejected.is_empty() => Err(reason!("{patient} is the only voter of etcd", patient = target_node)),
+        None => Err(reason!("no other member of etcd can take over: {unfit}", unfit = rejected)),
     }
 }
 
-fn stands_against<'a>(view: &View<'a>, node: &NodeName, leader: &EtcdStatus) -> Result<&'a EtcdStatus, Reason> {
+fn check_candidate<'a>(
+    view: &ClusterView<'a>,
+    node: &NodeName,
+    leader: &EtcdStatus,
+) -> Result<&'a EtcdStatus, ReasonMessage> {
     let status = view.get::<EtcdStatus>(node)?;
     if status.learner {
         return Err(reason!("it is a learner"));
@@ -92,18 +100,18 @@ fn stands_against<'a>(view: &View<'a>, node: &NodeName, leader: &EtcdStatus) -> 
     if status.leader != leader.member_id || status.cluster_id != leader.cluster_id {
         return Err(reason!("it does not follow the same leader"));
     }
-    if status.corrupt().next().is_some() {
+    if status.corrupt_members().next().is_some() {
         return Err(reason!("{finding}", finding = corrupt::RULE.name));
     }
-    if !view.etcd_serving(node) {
+    if !view.is_etcd_serving(node) {
         return Err(reason!("it does not answer reads"));
     }
-    if status.applied_index.saturating_add(BEHIND_MAX) < leader.applied_index {
+    if status.applied_index.saturating_add(MAX_LAG_ENTRIES) < leader.applied_index {
         return Err(reason!("{behind} entries behind", behind = leader.applied_index - status.applied_index));
     }
-    for rule in AGAINST.iter().filter_map(|name| diagnosis::rule(name)) {
-        if let Verdict::Raised(seen) = (rule.assess)(view, &Subject::Node(node.clone()), true) {
-            return Err(reason!("{finding}: {evidence}", finding = rule.name, evidence = seen.text));
+    for rule in DISQUALIFYING_FINDINGS.iter().filter_map(|name| diagnosis::find_rule(name)) {
+        if let RuleVerdict::Raised(evidence) = (rule.assess)(view, &FindingSubject::Node(node.clone()), true) {
+            return Err(reason!("{finding}: {evidence}", finding = rule.name, evidence = evidence.text));
         }
     }
     Ok(status)

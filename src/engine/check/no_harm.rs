@@ -1,27 +1,27 @@
 //! Guard: nothing got worse after defib's last step in this cluster. See [`crate::harm`].
 
-use super::{Case, Check, Hold, Lift, nothing};
-use crate::reason::{Reason, reason};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, no_probes};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "no-harm",
-    meaning: "no member of etcd and no API was lost during a repair or within five minutes after it. If one was, defib does nothing more in the cluster until an operator acknowledges it (`defib ack`)",
+    description: "no member of etcd and no API was lost during a repair or within five minutes after it. If one was, defib does nothing more in the cluster until an operator acknowledges it (`defib ack`)",
     takes_duration: false,
-    needs: nothing,
-    judge,
+    required_probes: no_probes,
+    evaluate,
 };
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    match case.harm {
-        _ if case.playbook.only_tells() => Ok(reason!("it changes nothing")),
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    match ctx.harm {
+        _ if ctx.playbook.is_read_only() => Ok(reason!("it changes nothing")),
         None => Ok(reason!("nothing got worse after the last repair")),
-        Some(harm) => CHECK.hold(
+        Some(harm) => CHECK.block(
             reason!(
                 "{harm}. Check the cluster, then run: {command}",
                 harm = harm.to_string(),
-                command = harm.acknowledged_by(case.view.cluster)
+                command = harm.ack_command(ctx.view.cluster)
             ),
-            Lift::Ack,
+            UnblockCondition::Ack,
         ),
     }
 }

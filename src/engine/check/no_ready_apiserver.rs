@@ -1,63 +1,70 @@
-//! Requirement: no API server is ready anywhere. While one is ready, people can use the API, and the node's own API
-//! server returns by itself.
+//! Requirement: no API server is ready anywhere. While one is ready, the API is usable, and the node's own API server
+//! recovers by itself.
 
-use super::{Case, Check, Hold, Lift};
-use crate::observation::{Facts, ProbeKind, Target, Vip};
-use crate::reason::{Reason, reason};
-use crate::view::Look;
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
+use crate::observation::{ProbeData, ProbeKind, ProbeTarget, VipStatus};
+use crate::reason::{ReasonMessage, reason};
+use crate::view::ProbeLookup;
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "no-ready-apiserver",
-    meaning: "no API server of the cluster is ready. While one is, people can use the API, and the others may return by themselves",
+    description: "no API server of the cluster is ready. While one is, people can use the API, and the others may return by themselves",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::Apiserver;
+const PROBE: ProbeKind = ProbeKind::Apiserver;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    let nodes = case.everywhere(KIND);
-    nodes.chain([(Target::Vip(case.view.cluster.clone()), ProbeKind::Vip)]).collect()
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    let nodes = ctx.on_all_nodes(PROBE);
+    nodes.chain([(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]).collect()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let view = &case.view;
-    if let Some(Facts::Vip(Vip { ready: true, .. })) =
-        view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip).facts()
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    if let Some(ProbeData::Vip(VipStatus { ready: true, .. })) =
+        view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip).facts()
     {
         let reason = reason!("other API servers work, and this playbook runs only if none does");
-        return CHECK.hold(reason, Lift::Patient);
+        return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
     for node in view.nodes() {
-        let look = view.look_node(node, KIND);
-        let ready = view.apiserver_ready(node);
-        if ready && node == case.patient {
-            let lifts = Lift::Clears(case.playbook.when.finding.name);
-            return CHECK.hold(reason!("{node}'s API server is ready again", node), lifts);
+        let lookup = view.lookup_node(node, PROBE);
+        let ready = view.is_apiserver_ready(node);
+        if ready && node == ctx.target_node {
+            let unblock_condition = UnblockCondition::FindingCloses(ctx.playbook.trigger.finding.name);
+            return CHECK.block(reason!("{node}'s API server is ready again", node), unblock_condition);
         }
         if ready {
-            let (back, lifts) = match view.back_off(case.patient) {
-                Some(wait) => (
-                    reason!("; {node}'s starts again in {remaining}", node = case.patient, remaining = wait.remaining),
-                    Lift::At(view.now + wait.remaining),
+            let (suffix, unblock_condition) = match view.back_off(ctx.target_node) {
+                Some(back_off) => (
+                    reason!(
+                        "; {node}'s starts again in {remaining}",
+                        node = ctx.target_node,
+                        remaining = back_off.remaining
+                    ),
+                    UnblockCondition::At(view.now + back_off.remaining),
                 ),
-                None => (reason!(""), Lift::Patient),
+                None => (reason!(""), UnblockCondition::NodeStateChange),
             };
-            let reason =
-                reason!("{node}'s API server is ready, and this playbook runs only if none is{back}", node, back);
-            return CHECK.hold(reason, lifts);
+            let reason = reason!(
+                "{node}'s API server is ready, and this playbook runs only if none is{back}",
+                node,
+                back = suffix
+            );
+            return CHECK.block(reason, unblock_condition);
         }
-        if let (Some(why), false) = (look.unknown(KIND), matches!(look, Look::NotAsked)) {
-            return CHECK.hold(reason!("{node}: {why}", node, why), Lift::Fresh(KIND));
+        if let (Some(cause), false) = (lookup.unknown_reason(PROBE), matches!(lookup, ProbeLookup::NotConfigured)) {
+            return CHECK.block(reason!("{node}: {why}", node, why = cause), UnblockCondition::FreshProbe(PROBE));
         }
-        if let Some(failure) = look.failure().filter(|failure| failure.is_unreadable()) {
+        if let Some(failure) = lookup.failure().filter(|failure| failure.is_inconclusive()) {
             let reason = reason!(
                 "{node}'s API server answers, but defib cannot tell whether it is ready: {failure}",
                 node,
                 failure = failure.to_string()
             );
-            return CHECK.hold(reason, Lift::Fresh(KIND));
+            return CHECK.block(reason, UnblockCondition::FreshProbe(PROBE));
         }
     }
     Ok(reason!("none of {servers} API servers is ready", servers = view.nodes().len()))

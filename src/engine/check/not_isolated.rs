@@ -1,44 +1,44 @@
-//! Guard: defib's own network works. An answer proves that, with one exception: etcd has quorum, although more nodes do
-//! not answer than it can spare. If nothing answers, defib does nothing.
+//! Guard: defib's own network works. Any response proves that, unless etcd has quorum although more nodes are
+//! unreachable than it can spare. If nothing responds, defib does not act.
 
-use super::{Case, Check, Hold, Lift, nothing};
-use crate::diagnosis::observer::isolated::answers;
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition, no_probes};
+use crate::diagnosis::observer::isolated::count_responses;
 use crate::observation::{NodeName, ProbeKind};
-use crate::reason::{Reason, reason};
-use crate::view::View;
+use crate::reason::{ReasonMessage, reason};
+use crate::view::ClusterView;
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "not-isolated",
-    meaning: "defib's own network works: a network check address (`canaries`) or some server answers",
+    description: "defib's own network works: a network check address (`canaries`) or some server answers",
     takes_duration: false,
-    needs: nothing,
-    judge,
+    required_probes: no_probes,
+    evaluate,
 };
 
-/// The node does not even refuse a connection to its API server's port.
-fn is_mute(view: &View<'_>, node: &NodeName) -> bool {
-    view.look_node(node, ProbeKind::Apiserver).failure().is_some_and(|failure| !failure.proves_machine())
+/// Whether the node does not even refuse connections to its API server port.
+fn is_unreachable(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    view.lookup_node(node, ProbeKind::Apiserver).failure().is_some_and(|failure| !failure.proves_machine_up())
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let view = &case.view;
-    let mute = view.nodes().iter().filter(|node| is_mute(view, node)).count();
-    let serves = view.nodes().iter().any(|node| view.etcd_serving(node));
-    if serves && mute > view.voters().saturating_sub(view.quorum()) {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let view = &ctx.view;
+    let unreachable = view.nodes().iter().filter(|node| is_unreachable(view, node)).count();
+    let etcd_serves = view.nodes().iter().any(|node| view.is_etcd_serving(node));
+    if etcd_serves && unreachable > view.voter_count().saturating_sub(view.quorum()) {
         let reason = reason!(
             "{mute} nodes do not answer defib although etcd has quorum: defib's own network is probably broken",
-            mute
+            mute = unreachable
         );
-        return CHECK.hold(reason, Lift::Clears("machine-unreachable"));
+        return CHECK.block(reason, UnblockCondition::FindingCloses("machine-unreachable"));
     }
-    if view.elsewhere.answers {
+    if view.fleet.any_responds {
         return Ok(reason!("a network check address or another cluster answers"));
     }
-    match answers(view) {
+    match count_responses(view) {
         0 => {}
-        answers => return Ok(reason!("{answers} probes are answered", answers)),
+        responses => return Ok(reason!("{answers} probes are answered", answers = responses)),
     }
-    let reason = match view.elsewhere.canaries {
+    let reason = match view.fleet.network_checks {
         0 => reason!("nothing answers defib. Its own network is probably down"),
         canaries => {
             reason!(
@@ -47,5 +47,5 @@ fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
             )
         }
     };
-    CHECK.hold(reason, Lift::Clears("observer-isolated"))
+    CHECK.block(reason, UnblockCondition::FindingCloses("observer-isolated"))
 }

@@ -1,47 +1,47 @@
 //! Requirement: the machine gets enough CPU time. A restart makes a starved machine even slower. Only its hypervisor
 //! can help.
 
-use super::{Case, Check, Hold, Lift};
-use crate::diagnosis::machine::host_starved::{RULE, lack};
-use crate::observation::{ProbeKind, Target};
-use crate::reason::{Reason, UnknownReason, reason};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
+use crate::diagnosis::machine::host_starved::{RULE, cpu_starvation};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, UnknownReason, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "not-starved",
-    meaning: "the hypervisor gives the node enough CPU time. A restart would make a slow node slower",
+    description: "the hypervisor gives the node enough CPU time. A restart would make a slow node slower",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::TalosMachine;
+const PROBE: ProbeKind = ProbeKind::TalosMachine;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    [KIND, ProbeKind::HypervisorVm].map(|kind| (case.target(), kind)).to_vec()
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    [PROBE, ProbeKind::HypervisorVm].map(|kind| (ctx.probe_target(), kind)).to_vec()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let (view, node) = (&case.view, case.patient);
-    match lack(view, node) {
-        Ok(lack) => {
-            let (percent, clear) = lack.and_clear(view);
-            if percent < clear {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let (view, node) = (&ctx.view, ctx.target_node);
+    match cpu_starvation(view, node) {
+        Ok(starvation) => {
+            let (percent, clear_threshold) = starvation.percent_and_clear_limit(view);
+            if percent < clear_threshold {
                 return Ok(reason!("{node} gets enough CPU time", node));
             }
-            let told = |percent: f64| format!("{percent:.0} %");
+            let format_percent = |percent: f64| format!("{percent:.0} %");
             let reason = reason!(
                 "{what} on {node} is {percent}, and must fall below {clear}",
-                what = lack.what(),
+                what = starvation.metric_name(),
                 node,
-                percent = told(percent),
-                clear = told(clear)
+                percent = format_percent(percent),
+                clear = format_percent(clear_threshold)
             );
-            CHECK.hold(reason, Lift::Clears(RULE.name))
+            CHECK.block(reason, UnblockCondition::FindingCloses(RULE.name))
         }
-        Err(_) if !view.settings.sources.contains(&KIND) => Ok(UnknownReason::NotAsked(KIND).into()),
-        Err(why) => {
-            let reason = reason!("defib cannot tell whether {node} gets enough CPU time: {why}", node, why);
-            CHECK.hold(reason, case.answer(KIND))
+        Err(_) if !view.settings.enabled_probes.contains(&PROBE) => Ok(UnknownReason::NotConfigured(PROBE).into()),
+        Err(cause) => {
+            let reason = reason!("defib cannot tell whether {node} gets enough CPU time: {why}", node, why = cause);
+            CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
     }
 }

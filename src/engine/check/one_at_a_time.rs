@@ -1,67 +1,66 @@
-//! Guard: one run in a cluster at a time, until it has ended and been verified.
+//! Guard: only one run per cluster at a time, until it has finished and been verified.
 
 use std::time::Duration;
 
-use super::{Case, Check, Hold, Lift, OtherRun, nothing};
+use super::{Blocker, CheckContext, OtherRun, SafetyCheck, UnblockCondition, no_probes};
 use crate::action::{Action, ActionClass, RestartableService};
 use crate::diagnosis::machine::{kubelet_down, kubelet_left_stopped};
-use crate::ledger::UNVERIFIED_FOR;
+use crate::ledger::UNVERIFIED_STEP_WAIT;
 use crate::observation::NodeName;
-use crate::reason::{Reason, reason};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "one-at-a-time",
-    meaning: "no other repair runs in the cluster or waits for its result, and no kubelet is stopped because defib's restart was interrupted. In all clusters together, at most one repair takes a node down",
+    description: "no other repair runs in the cluster or waits for its result, and no kubelet is stopped because defib's restart was interrupted. In all clusters together, at most one repair takes a node down",
     takes_duration: false,
-    needs: nothing,
-    judge,
+    required_probes: no_probes,
+    evaluate,
 };
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    // An earlier process may have started a step that nobody verified. defib waits as long as that may take.
-    let within =
-        case.playbook.steps.iter().map(Action::heard_within).sum::<Duration>() + case.playbook.verify.at_most();
-    let repairs = case.playbook.repairs.as_deref();
-    // After a step that takes a machine down, defib waits longer.
-    for (class, within) in [(ActionClass::Service, within), (ActionClass::Data, within.max(UNVERIFIED_FOR))] {
-        let unverified = case.ledger.unverified(case.view.cluster, class, repairs, case.now);
-        if let Some(age) = unverified.filter(|age| *age < within) {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    // An earlier defib process may have started a step that was never verified. Wait as long as that step may take.
+    let wait =
+        ctx.playbook.steps.iter().map(Action::response_timeout).sum::<Duration>() + ctx.playbook.verify.max_duration();
+    let repaired_run = ctx.playbook.repairs.as_deref();
+    // Wait longer after a step that takes a machine down.
+    for (class, wait) in [(ActionClass::Service, wait), (ActionClass::Data, wait.max(UNVERIFIED_STEP_WAIT))] {
+        let unverified = ctx.ledger.unverified_step_age(ctx.view.cluster, class, repaired_run, ctx.now);
+        if let Some(age) = unverified.filter(|age| *age < wait) {
             let reason = reason!("defib restarted during a repair {age} ago and does not know its result", age);
-            return CHECK.hold(reason, Lift::At(case.now.mono + (within - age)));
+            return CHECK.block(reason, UnblockCondition::At(ctx.now.mono + (wait - age)));
         }
     }
-    the_repair_comes_first(case)?;
-    if case.playbook.class() >= ActionClass::Disruptive && case.view.elsewhere.disrupted {
+    check_no_kubelet_left_stopped(ctx)?;
+    if ctx.playbook.class() >= ActionClass::Disruptive && ctx.view.fleet.disruption_in_progress {
         let reason = reason!("a repair takes a node of another cluster down");
-        return CHECK.hold(reason, Lift::RunEnds);
+        return CHECK.block(reason, UnblockCondition::RunEnds);
     }
-    // A run that repairs another one ends that one, too.
-    match case.other_run.filter(|run| repairs != Some(run.id)) {
+    // A run that completes an interrupted run also ends that run.
+    match ctx.other_run.filter(|run| repaired_run != Some(run.id)) {
         None => Ok(reason!("no other repair is running")),
-        Some(OtherRun { id, playbook, node }) => {
-            CHECK.hold(reason!("{playbook} is running on {node} ({id})", playbook, node, id), Lift::RunEnds)
-        }
+        Some(OtherRun { id, playbook, node }) => CHECK
+            .block(reason!("{playbook} is running on {node} ({id})", playbook, node, id), UnblockCondition::RunEnds),
     }
 }
 
 /// If defib's own restart was interrupted and left a kubelet stopped, defib starts that kubelet before anything else.
 /// The same restart elsewhere could leave the next kubelet stopped, too.
-fn the_repair_comes_first(case: &Case<'_>) -> Result<(), Hold> {
-    let starts_it = case.playbook.repairs.is_some() || case.playbook.when.finding.name == kubelet_down::RULE.name;
-    if starts_it || case.playbook.class() == ActionClass::Harmless {
+fn check_no_kubelet_left_stopped(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    let starts_kubelet = ctx.playbook.repairs.is_some() || ctx.playbook.trigger.finding.name == kubelet_down::RULE.name;
+    if starts_kubelet || ctx.playbook.class() == ActionClass::Harmless {
         return Ok(());
     }
-    let left = |node: &&NodeName| {
-        kubelet_left_stopped::left_stopped(&case.view, node, RestartableService::Kubelet)
-            .is_ok_and(|left| left.is_some())
+    let is_left_stopped = |node: &&NodeName| {
+        kubelet_left_stopped::find_interrupted_restart(&ctx.view, node, RestartableService::Kubelet)
+            .is_ok_and(|stopped| stopped.is_some())
     };
-    match case.view.nodes().iter().find(left) {
+    match ctx.view.nodes().iter().find(is_left_stopped) {
         Some(node) => {
             let reason = reason!(
                 "the kubelet of {node} is stopped since defib's restart was interrupted. defib starts it first",
                 node
             );
-            CHECK.hold(reason, Lift::Clears(kubelet_left_stopped::RULE.name))
+            CHECK.block(reason, UnblockCondition::FindingCloses(kubelet_left_stopped::RULE.name))
         }
         None => Ok(()),
     }

@@ -1,37 +1,37 @@
 //! Requirement: the API server's static pod has not changed for a while. If a kubelet restarts while its static pod
 //! changes, that pod can get stuck (kubernetes 105543, 116880).
 
-use super::{Case, Check, Hold, Lift};
-use crate::observation::{ProbeKind, Target};
-use crate::reason::{Reason, reason};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "pod-settled",
-    meaning: "the API server's manifest on the node has not changed for this long. A kubelet restart during a change can leave the pod stuck",
+    description: "the API server's manifest on the node has not changed for this long. A kubelet restart during a change can leave the pod stuck",
     takes_duration: true,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    vec![(case.target(), ProbeKind::TalosContainers)]
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.probe_target(), ProbeKind::TalosContainers)]
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let Some(pod) = case.view.pod(case.patient) else {
-        let reason = reason!("defib has seen no API server pod on {node}", node = case.patient);
-        return CHECK.hold(reason, case.answer(ProbeKind::TalosContainers));
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let Some(pod) = ctx.view.apiserver_pod(ctx.target_node) else {
+        let reason = reason!("defib has seen no API server pod on {node}", node = ctx.target_node);
+        return CHECK.block(reason, ctx.wait_for_probe(ProbeKind::TalosContainers));
     };
-    let age = case.view.now.since(pod.since);
-    if age >= case.duration {
+    let age = ctx.view.now.since(pod.since);
+    if age >= ctx.duration {
         return Ok(reason!("the API server's manifest has not changed for {age}", age));
     }
-    CHECK.hold(
+    CHECK.block(
         reason!(
             "defib first saw the API server's current manifest {age} ago, and waits {asked} after a change",
             age,
-            asked = case.duration
+            asked = ctx.duration
         ),
-        Lift::At(pod.since + case.duration),
+        UnblockCondition::At(pod.since + ctx.duration),
     )
 }

@@ -1,92 +1,105 @@
-//! Guard: no step takes away service that works.
+//! Guard: no step takes away a working service.
 //!
-//! A reboot takes the node's API server down. On Talos, a restart of the kubelet also makes the node give up the VIP.
-//! If either works, another ready API server must be able to take over. What does not work cannot be lost. defib knows
-//! the holder of the VIP by its certificate. If the holder is unknown, it may be this node.
+//! A reboot takes the node's API server down. On Talos, a kubelet restart also makes the node release the VIP. If
+//! either is working, another ready API server must be able to take over. The VIP holder is identified by its
+//! certificate; an unknown holder may be this node.
 
-use super::{Case, Check, Hold, Lift};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::action::{Action, ActionClass};
-use crate::observation::{Apiserver, Facts, Failure, ProbeKind, Target, Vip};
-use crate::reason::{Reason, UnknownReason, reason};
-use crate::view::Look;
+use crate::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, VipStatus};
+use crate::reason::{ReasonMessage, UnknownReason, reason};
+use crate::view::ProbeLookup;
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "service",
-    meaning: "the repair takes down neither the only ready API server nor a working virtual address (VIP) that no other node can take over",
+    description: "the repair takes down neither the only ready API server nor a working virtual address (VIP) that no other node can take over",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-fn touches(case: &Case<'_>) -> bool {
-    case.playbook.steps.iter().any(|step| step.takes_apiserver_down() || step.takes_vip_down())
+fn affects_service(ctx: &CheckContext<'_>) -> bool {
+    ctx.playbook.steps.iter().any(|step| step.takes_apiserver_down() || step.takes_vip_down())
 }
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    if case.playbook.class() == ActionClass::Harmless || !touches(case) {
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    if ctx.playbook.class() == ActionClass::Harmless || !affects_service(ctx) {
         return Vec::new();
     }
-    let nodes = case.everywhere(ProbeKind::Apiserver);
-    nodes.chain([(Target::Vip(case.view.cluster.clone()), ProbeKind::Vip)]).collect()
+    let nodes = ctx.on_all_nodes(ProbeKind::Apiserver);
+    nodes.chain([(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]).collect()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    if !touches(case) {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    if !affects_service(ctx) {
         return Ok(reason!("it takes down neither an API server nor the VIP"));
     }
-    let view = &case.view;
-    let ready = |node: &&crate::observation::NodeName| view.apiserver_ready(node);
-    let other = view.nodes().iter().filter(|node| *node != case.patient).find(ready);
-    if let Some(other) = other {
-        return Ok(reason!("{other}'s API server is ready and can take over", other));
+    let view = &ctx.view;
+    let is_ready = |node: &&crate::observation::NodeName| view.is_apiserver_ready(node);
+    let peer = view.nodes().iter().filter(|node| *node != ctx.target_node).find(is_ready);
+    if let Some(peer) = peer {
+        return Ok(reason!("{other}'s API server is ready and can take over", other = peer));
     }
-    let look = view.look_node(case.patient, ProbeKind::Apiserver);
-    if case.playbook.steps.iter().any(Action::takes_apiserver_down) {
-        if view.apiserver_ready(case.patient) {
-            return CHECK.hold(reason!("{node} has the only ready API server", node = case.patient), Lift::Patient);
+    let lookup = view.lookup_node(ctx.target_node, ProbeKind::Apiserver);
+    if ctx.playbook.steps.iter().any(Action::takes_apiserver_down) {
+        if view.is_apiserver_ready(ctx.target_node) {
+            return CHECK.block(
+                reason!("{node} has the only ready API server", node = ctx.target_node),
+                UnblockCondition::NodeStateChange,
+            );
         }
-        if let (Some(why), false) = (why_unknown(look, ProbeKind::Apiserver), matches!(look, Look::NotAsked)) {
-            return CHECK.hold(
-                reason!("defib cannot tell whether {node}'s API server works: {why}", node = case.patient, why),
-                case.answer(ProbeKind::Apiserver),
+        if let (Some(cause), false) =
+            (unknown_cause(lookup, ProbeKind::Apiserver), matches!(lookup, ProbeLookup::NotConfigured))
+        {
+            return CHECK.block(
+                reason!(
+                    "defib cannot tell whether {node}'s API server works: {why}",
+                    node = ctx.target_node,
+                    why = cause
+                ),
+                ctx.wait_for_probe(ProbeKind::Apiserver),
             );
         }
     }
-    let look = view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip);
-    if let Some(Facts::Vip(Vip { ready: true, certificate_sha256: shown, .. })) = look.facts() {
-        let shows = |node: &&crate::observation::NodeName| {
-            view.get::<Apiserver>(node).is_ok_and(|own| !shown.is_empty() && own.certificate_sha256 == *shown)
+    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    if let Some(ProbeData::Vip(VipStatus { ready: true, certificate_sha256: vip_certificate, .. })) = lookup.facts() {
+        let has_vip_certificate = |node: &&crate::observation::NodeName| {
+            view.get::<ApiserverStatus>(node)
+                .is_ok_and(|server| !vip_certificate.is_empty() && server.certificate_sha256 == *vip_certificate)
         };
-        return match view.nodes().iter().find(shows) {
-            Some(holder) if holder != case.patient => Ok(reason!("{holder} holds the VIP", holder)),
+        return match view.nodes().iter().find(has_vip_certificate) {
+            Some(holder) if holder != ctx.target_node => Ok(reason!("{holder} holds the VIP", holder)),
             Some(_) => {
                 let reason = reason!(
                     "{node} holds the VIP, which works, and no other node can take it over",
-                    node = case.patient
+                    node = ctx.target_node
                 );
-                CHECK.hold(reason, Lift::Patient)
+                CHECK.block(reason, UnblockCondition::NodeStateChange)
             }
             None => {
                 let reason = reason!(
                     "the VIP works, {node} may hold it, and no other node can take it over",
-                    node = case.patient
+                    node = ctx.target_node
                 );
-                CHECK.hold(reason, Lift::Patient)
+                CHECK.block(reason, UnblockCondition::NodeStateChange)
             }
         };
     }
-    match (look, why_unknown(look, ProbeKind::Vip)) {
-        (Look::NotAsked, _) => Ok(reason!("no API server is ready, so nothing is lost (no VIP is configured)")),
-        (_, Some(why)) => {
-            CHECK.hold(reason!("defib cannot tell whether the VIP works: {why}", why), Lift::Fresh(ProbeKind::Vip))
+    match (lookup, unknown_cause(lookup, ProbeKind::Vip)) {
+        (ProbeLookup::NotConfigured, _) => {
+            Ok(reason!("no API server is ready, so nothing is lost (no VIP is configured)"))
         }
+        (_, Some(cause)) => CHECK.block(
+            reason!("defib cannot tell whether the VIP works: {why}", why = cause),
+            UnblockCondition::FreshProbe(ProbeKind::Vip),
+        ),
         (_, None) => Ok(reason!("neither an API server nor the VIP works, so nothing is lost")),
     }
 }
 
-/// Why defib cannot tell whether a server works. A server that refuses defib, or that defib does not trust, may serve
-/// everybody else.
-fn why_unknown(look: Look<'_>, probe: ProbeKind) -> Option<UnknownReason> {
-    let refuses = look.failure().is_some_and(Failure::is_unreadable);
-    look.unknown(probe).or_else(|| refuses.then(|| look.why(probe)))
+/// Returns why a server's state is unknown. A server that rejects defib, or that defib does not trust, may still serve
+/// other clients.
+fn unknown_cause(lookup: ProbeLookup<'_>, probe: ProbeKind) -> Option<UnknownReason> {
+    let is_unreadable = lookup.failure().is_some_and(ProbeFailure::is_inconclusive);
+    lookup.unknown_reason(probe).or_else(|| is_unreadable.then(|| lookup.no_facts_reason(probe)))
 }

@@ -1,27 +1,30 @@
-//! Requirement: the node's Talos API answers, so that defib can ask it for the step.
+//! Requirement: the node's Talos API responds, so that defib can request the step.
 
-use super::{Case, Check, Hold};
-use crate::observation::{ProbeKind, Target};
-use crate::reason::{Reason, reason};
+use super::{Blocker, CheckContext, SafetyCheck};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "talos-reachable",
-    meaning: "the Talos API of the node answers",
+    description: "the Talos API of the node answers",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    vec![(case.target(), ProbeKind::TalosServices)]
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ctx.probe_target(), ProbeKind::TalosServices)]
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
     let kind = ProbeKind::TalosServices;
-    let look = case.view.look_node(case.patient, kind);
-    if look.facts().is_some() {
-        return Ok(reason!("Talos on {node} answers", node = case.patient));
+    let lookup = ctx.view.lookup_node(ctx.target_node, kind);
+    if lookup.facts().is_some() {
+        return Ok(reason!("Talos on {node} answers", node = ctx.target_node));
     }
-    let why = look.why(kind);
-    CHECK.hold(reason!("Talos on {node} does not answer: {why}", node = case.patient, why), case.answer(kind))
+    let cause = lookup.no_facts_reason(kind);
+    CHECK.block(
+        reason!("Talos on {node} does not answer: {why}", node = ctx.target_node, why = cause),
+        ctx.wait_for_probe(kind),
+    )
 }

@@ -1,707 +1,804 @@
-//! What a preflight asks again for each check, and how checks judge values at their limits.
+//! Tests which probes the preflight repeats for each check, and how checks evaluate boundary values.
 
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::action::{Action, ActionClass, RebootMode, RestartableService, VmDeed};
-use crate::ledger::{Effect, Reservation};
-use crate::limit::{Limit, Limits};
+use crate::action::{Action, ActionClass, RebootMode, RestartableService, VmOperation};
+use crate::ledger::{Reservation, RunEffect};
+use crate::limit::{PlaybookLimits, RateLimit};
 use crate::observation::{
-    APISERVER, Container, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, Facts, Failure, HypervisorHost,
-    Identity, KernelLog, Observation, OomKill, Path, Seen, Service, Stage, TalosMachine, TalosServices, TlsFault,
-    VirtualMachine, VmState,
+    APISERVER, DiskError, EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, HypervisorHost, KernelLog, MachineIdentity,
+    Observation, OomKill, PodContainer, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TalosMachine, TalosService,
+    TalosServices, TimeoutStage, TlsFault, VirtualMachine, VmState,
 };
-use crate::playbook::{Verify, When};
-use crate::proof::Proof;
+use crate::playbook::{PlaybookTrigger, Verification};
+use crate::proof::PlaybookProof;
 use crate::settings::ClusterSettings;
-use crate::time::{Tick, UnixMs};
-use crate::view::Elsewhere;
-use crate::world::World;
+use crate::store::ObservationStore;
+use crate::time::{MonotonicTime, UnixMs};
+use crate::view::FleetContext;
 
-const DAY_S: u64 = 86_400;
+const SECS_PER_DAY: u64 = 86_400;
 
-fn reboot() -> Playbook {
-    let rule = crate::diagnosis::ALL[0];
-    let limit = Limit { count: 1, window: Duration::from_secs(3_600) };
+fn reboot_playbook() -> Playbook {
+    let rule = crate::diagnosis::ALL_RULES[0];
+    let limit = RateLimit { count: 1, window: Duration::from_secs(3_600) };
     Playbook {
         name: "p".into(),
-        when: When { finding: rule, for_: Duration::ZERO },
-        require: Vec::new(),
-        limits: Limits { per_node: limit, per_cluster: limit, cooldown: Duration::from_secs(300) },
-        veto: Duration::ZERO,
+        trigger: PlaybookTrigger { finding: rule, open_for: Duration::ZERO },
+        requirements: Vec::new(),
+        limits: PlaybookLimits { per_node: limit, per_cluster: limit, cooldown: Duration::from_secs(300) },
+        veto_window: Duration::ZERO,
         steps: vec![Action::RebootNode { mode: RebootMode::Default, deadline: Duration::from_secs(60) }],
-        verify: Verify { cleared: vec![rule], within: Duration::from_secs(180), steady_for: Duration::from_secs(20) },
+        verify: Verification {
+            cleared: vec![rule],
+            within: Duration::from_secs(180),
+            steady_for: Duration::from_secs(20),
+        },
         on_failure: None,
-        proof: Proof::Unproven,
-        text: String::new(),
+        proof: PlaybookProof::Unproven,
+        source: String::new(),
         repairs: None,
     }
 }
 
-fn service(id: &str, state: &str, healthy: Option<bool>) -> Service {
-    Service {
+fn talos_service(id: &str, state: &str, healthy: Option<bool>) -> TalosService {
+    TalosService {
         was_healthy: true,
         id: id.to_owned(),
         state: state.to_owned(),
         healthy,
         ran_at: None,
-        said: String::new(),
+        last_event: String::new(),
     }
 }
 
-/// Gives `look` a case about `cp2` of three nodes, one day after the start of 1970.
-fn about_cp2<T>(world: &World, look: impl FnOnce(&Case<'_>) -> T) -> T {
-    let asked: Vec<_> = ProbeKind::common().collect();
-    with(world, Elsewhere::default(), &asked, look)
+/// Calls `f` with a context for `cp2` of three nodes, one day after the Unix epoch.
+fn with_cp2_context<T>(store: &ObservationStore, f: impl FnOnce(&CheckContext<'_>) -> T) -> T {
+    let sources: Vec<_> = ProbeKind::common().collect();
+    with_context(store, FleetContext::default(), &sources, f)
 }
 
-/// The same with other facts about `elsewhere`, and with only these kinds of probe.
-fn with<T>(world: &World, elsewhere: Elsewhere, sources: &[ProbeKind], look: impl FnOnce(&Case<'_>) -> T) -> T {
+/// Like `with_cp2_context`, with the given `elsewhere` and only these probe kinds.
+fn with_context<T>(
+    store: &ObservationStore,
+    elsewhere: FleetContext,
+    sources: &[ProbeKind],
+    f: impl FnOnce(&CheckContext<'_>) -> T,
+) -> T {
     let settings = ClusterSettings {
         nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
-        sources: sources.iter().copied().collect(),
+        enabled_probes: sources.iter().copied().collect(),
         ..ClusterSettings::default()
     };
-    let now = Now { mono: Tick(600_000), wall: UnixMs(i64::try_from(DAY_S * 1_000).unwrap()) };
-    let (cluster, patient, playbook) = ("prod".to_owned(), "cp2".to_owned(), reboot());
-    let ledger = Ledger::open(Vec::new(), &[], now);
-    look(&Case {
-        alike: &[],
-        view: View {
+    let now = ClockReading { mono: MonotonicTime(600_000), wall: UnixMs(i64::try_from(SECS_PER_DAY * 1_000).unwrap()) };
+    let (cluster, target_node, playbook) = ("prod".to_owned(), "cp2".to_owned(), reboot_playbook());
+    let ledger = ActionLedger::open(Vec::new(), &[], now);
+    f(&CheckContext {
+        similar_nodes: &[],
+        view: ClusterView {
             cluster: &cluster,
             settings: &settings,
-            world,
+            store,
             ledger: &ledger,
-            elsewhere,
+            fleet: elsewhere,
             now: now.mono,
             wall: now.wall,
-            seen_once: false,
-            ages: true,
-            hearsay: None,
+            one_shot: false,
+            enforce_freshness: true,
+            unverified_log: None,
         },
         playbook: &playbook,
-        patient: &patient,
-        guards: Guards::default(),
+        target_node: &target_node,
+        guards: GuardSet::default(),
         ledger: &ledger,
-        mode: Mode::Act,
-        person: None,
+        mode: OperatingMode::Act,
+        operator: None,
         pauses: &[],
-        store_answers: true,
+        journal_available: true,
         harm: None,
         other_run: None,
         now,
         duration: Duration::ZERO,
-        needs: &[],
+        required_probes: &[],
     })
 }
 
-/// A block as people read it.
+/// A blocker with its reason rendered as text.
 #[derive(Debug, PartialEq)]
-struct Told {
+struct RenderedBlocker {
     text: String,
-    lifts: Lift,
+    unblock_condition: UnblockCondition,
 }
 
-fn judge(check: &Check, case: &Case<'_>) -> Result<String, Told> {
-    let held = |hold: Hold| Told { text: hold.reason.to_string(), lifts: hold.lifts };
-    (check.judge)(case).map(|why| why.to_string()).map_err(held)
+fn run_check(check: &SafetyCheck, ctx: &CheckContext<'_>) -> Result<String, RenderedBlocker> {
+    let render = |blocker: Blocker| RenderedBlocker {
+        text: blocker.reason.to_string(),
+        unblock_condition: blocker.unblock_condition,
+    };
+    (check.evaluate)(ctx).map(|reason| reason.to_string()).map_err(render)
 }
 
 #[test]
-fn a_preflight_asks_again_whatever_a_requirement_reads() {
-    let asked = |name: &str| -> Vec<String> {
-        let check = requirement(name).unwrap();
-        let told = |(target, kind): (Target, ProbeKind)| {
+fn preflight_repeats_every_probe_a_requirement_reads() {
+    let probes_of = |name: &str| -> Vec<String> {
+        let check = find_requirement(name).unwrap();
+        let describe = |(target, kind): (ProbeTarget, ProbeKind)| {
             format!("{} {}", target.node().map_or("vip", String::as_str), kind.name())
         };
-        about_cp2(&World::default(), |case| (check.needs)(case).into_iter().map(told).collect())
+        with_cp2_context(&ObservationStore::default(), |ctx| {
+            (check.required_probes)(ctx).into_iter().map(describe).collect()
+        })
     };
-    assert_eq!(asked("another-apiserver-ready"), ["cp1 apiserver", "cp3 apiserver"]);
-    assert_eq!(asked("apiserver-ready"), ["cp2 apiserver"]);
+    assert_eq!(probes_of("another-apiserver-ready"), ["cp1 apiserver", "cp3 apiserver"]);
+    assert_eq!(probes_of("apiserver-ready"), ["cp2 apiserver"]);
     assert_eq!(
-        asked("etcd-data-sound"),
+        probes_of("etcd-data-sound"),
         ["cp1 etcd.status", "cp2 etcd.status", "cp3 etcd.status", "cp2 talos.machine"]
     );
-    assert_eq!(asked("etcd-member-serving"), ["cp2 etcd.read-linearizable"]);
-    assert_eq!(asked("holds-vip"), ["vip vip", "cp2 talos.identity"]);
-    assert_eq!(asked("no-ready-apiserver"), ["cp1 apiserver", "cp2 apiserver", "cp3 apiserver", "vip vip"]);
-    assert_eq!(asked("memory-suffices"), ["cp2 talos.dmesg"]);
-    assert_eq!(asked("pod-settled"), ["cp2 talos.containers"]);
-    assert_eq!(asked("talos-reachable"), ["cp2 talos.services"]);
-    let all = REQUIREMENTS.iter().filter(|check| asked(check.name).is_empty());
-    assert_eq!(all.count(), 0, "a requirement that reads nothing rests on nothing");
+    assert_eq!(probes_of("etcd-member-serving"), ["cp2 etcd.read-linearizable"]);
+    assert_eq!(probes_of("holds-vip"), ["vip vip", "cp2 talos.identity"]);
+    assert_eq!(probes_of("no-ready-apiserver"), ["cp1 apiserver", "cp2 apiserver", "cp3 apiserver", "vip vip"]);
+    assert_eq!(probes_of("memory-suffices"), ["cp2 talos.dmesg"]);
+    assert_eq!(probes_of("pod-settled"), ["cp2 talos.containers"]);
+    assert_eq!(probes_of("talos-reachable"), ["cp2 talos.services"]);
+    let without_probes = REQUIREMENTS.iter().filter(|check| probes_of(check.name).is_empty());
+    assert_eq!(without_probes.count(), 0, "a requirement that reads nothing rests on nothing");
 }
 
-/// Every machine answers, and `cp3` started so many seconds ago.
-fn booted(ago_s: u64) -> World {
-    let mut world = World::default();
+/// Returns a store in which every machine responds and `cp3` booted `ago_s` seconds ago.
+fn store_with_recent_boot(ago_s: u64) -> ObservationStore {
+    let mut store = ObservationStore::default();
     for node in ["cp1", "cp2", "cp3"] {
-        let boot_time_s = if node == "cp3" { DAY_S - ago_s } else { DAY_S - 7_200 };
+        let boot_time_s = if node == "cp3" { SECS_PER_DAY - ago_s } else { SECS_PER_DAY - 7_200 };
         let machine = TalosMachine { boot_time_s, ..TalosMachine::default() };
-        let service = service("etcd", "Running", Some(true));
+        let service = talos_service("etcd", "Running", Some(true));
         let services = TalosServices { services: vec![service], ..TalosServices::default() };
         for (kind, facts) in [
-            (ProbeKind::TalosMachine, Facts::TalosMachine(Box::new(machine))),
-            (ProbeKind::TalosServices, Facts::TalosServices(services)),
-            (ProbeKind::TalosStage, Facts::TalosStage("running".to_owned())),
+            (ProbeKind::TalosMachine, ProbeData::TalosMachine(Box::new(machine))),
+            (ProbeKind::TalosServices, ProbeData::TalosServices(services)),
+            (ProbeKind::TalosStage, ProbeData::TalosStage("running".to_owned())),
         ] {
-            world.fold(of(node, kind, Seen::Healthy(facts)));
+            store.observe(observation(node, kind, ProbeOutcome::Healthy(facts)));
         }
     }
-    world
+    store
 }
 
 #[test]
 fn no_machine_is_taken_down_within_five_minutes_of_any_boot() {
-    let judged = |ago_s| about_cp2(&booted(ago_s), |case| judge(&undisturbed::CHECK, case));
-    let hold = judged(100).unwrap_err();
-    assert_eq!((hold.text.as_str(), hold.lifts), ("cp3 booted 1m40s ago; defib waits 5m", Lift::At(Tick(800_000))));
-    let last = judged(299).unwrap_err();
-    assert_eq!(last.lifts, Lift::At(Tick(601_000)));
-    assert_eq!(judged(300), Ok("no maintenance is under way anywhere".to_owned()));
+    let evaluate = |ago_s| with_cp2_context(&store_with_recent_boot(ago_s), |ctx| run_check(&undisturbed::CHECK, ctx));
+    let blocker = evaluate(100).unwrap_err();
+    assert_eq!(
+        (blocker.text.as_str(), blocker.unblock_condition),
+        ("cp3 booted 1m40s ago; defib waits 5m", UnblockCondition::At(MonotonicTime(800_000)))
+    );
+    let last = evaluate(299).unwrap_err();
+    assert_eq!(last.unblock_condition, UnblockCondition::At(MonotonicTime(601_000)));
+    assert_eq!(evaluate(300), Ok("no maintenance is under way anywhere".to_owned()));
 }
 
 #[test]
-fn curable_reads_the_logs_that_say_why_this_repair_could_fail() {
-    let asked = |finding, steps: &[Action], runs| {
-        let container = Container { name: APISERVER.to_owned(), running: runs, ..Container::default() };
-        let mut world = World::default();
-        world.fold(seen(ProbeKind::TalosContainers, 0, Seen::Healthy(Facts::TalosContainers(vec![container]))));
-        let playbook = Playbook { when: When { finding, for_: Duration::ZERO }, steps: steps.to_vec(), ..reboot() };
-        let case = |case: &Case<'_>| (curable::CHECK.needs)(&Case { playbook: &playbook, ..*case });
-        about_cp2(&world, case).into_iter().map(|(_, kind)| kind.name()).collect::<Vec<_>>()
+fn curable_requires_logs_that_could_rule_out_the_repair() {
+    let probes_of = |finding, steps: &[Action], runs| {
+        let container = PodContainer { name: APISERVER.to_owned(), running: runs, ..PodContainer::default() };
+        let mut store = ObservationStore::default();
+        store.observe(observed(
+            ProbeKind::TalosContainers,
+            0,
+            ProbeOutcome::Healthy(ProbeData::TalosContainers(vec![container])),
+        ));
+        let playbook = Playbook {
+            trigger: PlaybookTrigger { finding, open_for: Duration::ZERO },
+            steps: steps.to_vec(),
+            ..reboot_playbook()
+        };
+        let required = |required: &CheckContext<'_>| {
+            (curable::CHECK.required_probes)(&CheckContext { playbook: &playbook, ..*required })
+        };
+        with_cp2_context(&store, required).into_iter().map(|(_, kind)| kind.name()).collect::<Vec<_>>()
     };
-    let (elsewhere, apiserver) = (crate::diagnosis::ALL[0], &crate::diagnosis::apiserver::down::RULE);
-    let reboot = reboot().steps;
-    assert_eq!(asked(elsewhere, &reboot, false), ["talos.dmesg"]);
-    assert_eq!(asked(apiserver, &reboot, false), ["talos.dmesg", "talos.kubelet-log"]);
-    assert_eq!(asked(apiserver, &reboot, true), ["talos.dmesg"]);
-    assert_eq!(asked(apiserver, &[Action::CollectEvidence], false), [""; 0]);
+    let (other_finding, apiserver) = (crate::diagnosis::ALL_RULES[0], &crate::diagnosis::apiserver::down::RULE);
+    let reboot = reboot_playbook().steps;
+    assert_eq!(probes_of(other_finding, &reboot, false), ["talos.dmesg"]);
+    assert_eq!(probes_of(apiserver, &reboot, false), ["talos.dmesg", "talos.kubelet-log"]);
+    assert_eq!(probes_of(apiserver, &reboot, true), ["talos.dmesg"]);
+    assert_eq!(probes_of(apiserver, &[Action::CollectEvidence], false), [""; 0]);
 }
 
 #[test]
-fn a_silent_leader_is_asked_again_and_a_silent_follower_hands_nothing_over() {
-    let lifts = |answering: &[&str], leader| {
-        let mut world = World::default();
+fn unresponsive_leader_is_reprobed_and_unresponsive_follower_is_skipped() {
+    let unblock_condition = |answering: &[&str], leader| {
+        let mut store = ObservationStore::default();
         for (node, member_id) in ["cp1", "cp3"].into_iter().zip([1, 3]).filter(|(node, _)| answering.contains(node)) {
             let status = EtcdStatus { member_id, leader, ..EtcdStatus::default() };
-            world.fold(of(node, ProbeKind::EtcdStatus, Seen::Healthy(Facts::EtcdStatus(status))));
+            store.observe(observation(
+                node,
+                ProbeKind::EtcdStatus,
+                ProbeOutcome::Healthy(ProbeData::EtcdStatus(status)),
+            ));
         }
-        about_cp2(&world, |case| judge(&next_leader::CHECK, case)).unwrap_err().lifts
+        with_cp2_context(&store, |ctx| run_check(&next_leader::CHECK, ctx)).unwrap_err().unblock_condition
     };
-    let again = Lift::Fresh(ProbeKind::EtcdStatus);
-    assert_eq!(lifts(&[], 0), again, "it may be the leader");
-    assert_eq!(lifts(&["cp1", "cp3"], 2), again, "the others follow it");
-    assert_eq!(lifts(&["cp1", "cp3"], 3), Lift::Elsewhere, "cp3 leads");
-    assert_eq!(lifts(&["cp1", "cp3"], 0), Lift::Elsewhere, "nobody leads");
+    let reprobe = UnblockCondition::FreshProbe(ProbeKind::EtcdStatus);
+    assert_eq!(unblock_condition(&[], 0), reprobe, "it may be the leader");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 2), reprobe, "the others follow it");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 3), UnblockCondition::NotApplicable, "cp3 leads");
+    assert_eq!(unblock_condition(&["cp1", "cp3"], 0), UnblockCondition::NotApplicable, "nobody leads");
 }
 
 #[test]
 fn a_disk_of_another_node_matters_only_where_every_member_writes() {
-    let error = DiskError { device: "sda".to_owned(), line: "I/O error".to_owned(), ago: Duration::ZERO, lasts: true };
+    let error =
+        DiskError { device: "sda".to_owned(), line: "I/O error".to_owned(), age: Duration::ZERO, persistent: true };
     let log = KernelLog { disk_errors: vec![error], ..KernelLog::default() };
-    let mut world = World::default();
-    world.fold(of("cp1", ProbeKind::TalosDmesg, Seen::Healthy(Facts::TalosDmesg(log))));
-    world.fold(of("cp2", ProbeKind::TalosDmesg, Seen::Healthy(Facts::TalosDmesg(KernelLog::default()))));
-    let judged = |steps: Vec<Action>| {
-        let playbook = Playbook { steps, ..reboot() };
-        about_cp2(&world, |case| judge(&curable::CHECK, &Case { playbook: &playbook, ..*case }).is_ok())
+    let mut store = ObservationStore::default();
+    store.observe(observation("cp1", ProbeKind::TalosDmesg, ProbeOutcome::Healthy(ProbeData::TalosDmesg(log))));
+    store.observe(observation(
+        "cp2",
+        ProbeKind::TalosDmesg,
+        ProbeOutcome::Healthy(ProbeData::TalosDmesg(KernelLog::default())),
+    ));
+    let evaluate = |steps: Vec<Action>| {
+        let playbook = Playbook { steps, ..reboot_playbook() };
+        with_cp2_context(&store, |ctx| {
+            run_check(&curable::CHECK, &CheckContext { playbook: &playbook, ..*ctx }).is_ok()
+        })
     };
-    assert!(judged(reboot().steps), "only cp2 reboots");
-    assert!(!judged(vec![Action::ReclaimSpace { deadline: Duration::from_secs(60) }]), "cp1 writes, too");
+    assert!(evaluate(reboot_playbook().steps), "only cp2 reboots");
+    assert!(!evaluate(vec![Action::ReclaimSpace { deadline: Duration::from_secs(60) }]), "cp1 writes, too");
 }
 
 #[test]
-fn what_the_configuration_lacks_is_told_as_lacking() {
-    let lifts = |check, sources: &[ProbeKind]| {
-        with(&World::default(), Elsewhere::default(), sources, |case| judge(check, case)).unwrap_err().lifts
+fn missing_source_is_reported_as_unblock_condition() {
+    let unblock_condition = |check, sources: &[ProbeKind]| {
+        with_context(&ObservationStore::default(), FleetContext::default(), sources, |ctx| run_check(check, ctx))
+            .unwrap_err()
+            .unblock_condition
     };
     let (status, members) = (ProbeKind::EtcdStatus, ProbeKind::EtcdMembers);
     assert_eq!(
-        lifts(&identity::CHECK, &[status]),
-        Lift::Person,
+        unblock_condition(&identity::CHECK, &[status]),
+        UnblockCondition::OperatorChange,
         "`talos` is not set, and no hypervisor knows the node"
     );
-    assert_eq!(lifts(&member_lost::CHECK, &[status, members]), Lift::Patient);
-    assert_eq!(lifts(&member_lost::CHECK, &[status]), Lift::Configured(members));
+    assert_eq!(unblock_condition(&member_lost::CHECK, &[status, members]), UnblockCondition::NodeStateChange);
+    assert_eq!(unblock_condition(&member_lost::CHECK, &[status]), UnblockCondition::ProbeConfigured(members));
 }
 
 #[test]
-fn two_views_and_service_read_what_they_judge_and_nothing_for_a_gentle_step() {
-    let reads = |check: &Check, steps: Vec<Action>| {
-        let playbook = Playbook { steps, ..reboot() };
-        let needs = |case: &Case<'_>| (check.needs)(&Case { playbook: &playbook, ..*case });
-        let needs = about_cp2(&World::default(), needs).into_iter();
-        needs.map(|(target, kind)| (target.node().cloned(), kind)).collect::<BTreeSet<_>>()
+fn two_views_and_service_require_probes_only_for_disruptive_steps() {
+    let probes_of = |check: &SafetyCheck, steps: Vec<Action>| {
+        let playbook = Playbook { steps, ..reboot_playbook() };
+        let required_probes =
+            |ctx: &CheckContext<'_>| (check.required_probes)(&CheckContext { playbook: &playbook, ..*ctx });
+        let required_probes = with_cp2_context(&ObservationStore::default(), required_probes).into_iter();
+        required_probes.map(|(target, kind)| (target.node().cloned(), kind)).collect::<BTreeSet<_>>()
     };
-    let of = |node: &str, kind| (Some(node.to_owned()), kind);
-    let views = reads(&two_views::CHECK, reboot().steps);
-    for one in
-        [of("cp2", ProbeKind::TalosServices), of("cp1", ProbeKind::EtcdStatus), of("cp3", ProbeKind::EtcdMetrics)]
-    {
-        assert!(views.contains(&one), "{one:?}: {views:?}");
+    let probe = |node: &str, kind| (Some(node.to_owned()), kind);
+    let views = probes_of(&two_views::CHECK, reboot_playbook().steps);
+    for expected in [
+        probe("cp2", ProbeKind::TalosServices),
+        probe("cp1", ProbeKind::EtcdStatus),
+        probe("cp3", ProbeKind::EtcdMetrics),
+    ] {
+        assert!(views.contains(&expected), "{expected:?}: {views:?}");
     }
-    let service = reads(&service::CHECK, reboot().steps);
-    assert!(service.contains(&(None, ProbeKind::Vip)) && service.contains(&of("cp1", ProbeKind::Apiserver)));
-    let gentle = || vec![Action::ReclaimSpace { deadline: Duration::from_secs(60) }];
-    assert_eq!((reads(&two_views::CHECK, gentle()), reads(&service::CHECK, gentle())), Default::default());
+    let service = probes_of(&service::CHECK, reboot_playbook().steps);
+    assert!(service.contains(&(None, ProbeKind::Vip)) && service.contains(&probe("cp1", ProbeKind::Apiserver)));
+    let non_disruptive = || vec![Action::ReclaimSpace { deadline: Duration::from_secs(60) }];
+    assert_eq!(
+        (probes_of(&two_views::CHECK, non_disruptive()), probes_of(&service::CHECK, non_disruptive())),
+        Default::default()
+    );
 }
 
-/// What `cp2` answered to a kind of probe, so many seconds ago.
-fn seen(kind: ProbeKind, ago_s: u64, seen: Seen) -> Observation {
-    let at = Tick(600_000 - ago_s * 1_000);
-    Observation { sent: at, at, ..of("cp2", kind, seen) }
+/// Builds an observation of `cp2` from `ago_s` seconds ago.
+fn observed(kind: ProbeKind, ago_s: u64, observed: ProbeOutcome) -> Observation {
+    let at = MonotonicTime(600_000 - ago_s * 1_000);
+    Observation { sent_at: at, finished_at: at, ..observation("cp2", kind, observed) }
 }
 
-/// What a node answered just now.
-fn of(node: &str, kind: ProbeKind, seen: Seen) -> Observation {
-    let (target, at) = (Target::Node("prod".to_owned(), node.to_owned()), Tick(600_000));
-    Observation { target, path: Path::Direct, kind, sent: at, at, seen }
+/// Builds a current observation of a node.
+fn observation(node: &str, kind: ProbeKind, outcome: ProbeOutcome) -> Observation {
+    let (target, at) = (ProbeTarget::Node("prod".to_owned(), node.to_owned()), MonotonicTime(600_000));
+    Observation { target, path: ProbePath::Direct, kind, sent_at: at, finished_at: at, outcome }
 }
 
 #[test]
-fn one_fresh_answer_proves_that_we_are_connected_and_an_old_one_or_a_silence_does_not() {
-    let judged = |seen: &[Observation]| {
-        let mut world = World::default();
-        seen.iter().for_each(|one| world.fold(one.clone()));
-        about_cp2(&world, |case| judge(&not_isolated::CHECK, case))
+fn only_a_fresh_response_proves_connectivity() {
+    let evaluate = |observations: &[Observation]| {
+        let mut store = ObservationStore::default();
+        observations.iter().for_each(|item| store.observe(item.clone()));
+        with_cp2_context(&store, |ctx| run_check(&not_isolated::CHECK, ctx))
     };
     let (containers, services) = (ProbeKind::TalosContainers, ProbeKind::TalosServices);
-    let well = || Seen::Healthy(containers.empty_facts());
-    let mute = || Seen::Unhealthy(Failure::Timeout(Stage::Connect));
+    let healthy = || ProbeOutcome::Healthy(containers.empty_facts());
+    let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect));
     let age_s = containers.max_age().as_secs();
-    assert_eq!(judged(&[]).unwrap_err().text, "nothing answers defib. Its own network is probably down");
-    assert_eq!(judged(&[seen(containers, 0, well())]), Ok("1 probes are answered".to_owned()));
-    let refused = seen(services, 0, Seen::Unhealthy(Failure::Refused));
-    assert_eq!(judged(&[seen(containers, age_s, well()), refused]), Ok("2 probes are answered".to_owned()));
-    assert!(judged(&[seen(containers, age_s + 1, well()), seen(services, 0, mute())]).is_err());
-    // Neither shows that the network works now: defib reads its own files without it, and the kernel's log is half a
-    // minute old.
-    let own = Observation {
-        target: Target::Own("prod".to_owned()),
-        ..seen(ProbeKind::Credentials, 0, Seen::Healthy(Facts::Credentials(Vec::new())))
+    assert_eq!(evaluate(&[]).unwrap_err().text, "nothing answers defib. Its own network is probably down");
+    assert_eq!(evaluate(&[observed(containers, 0, healthy())]), Ok("1 probes are answered".to_owned()));
+    let refused = observed(services, 0, ProbeOutcome::Unhealthy(ProbeFailure::Refused));
+    assert_eq!(evaluate(&[observed(containers, age_s, healthy()), refused]), Ok("2 probes are answered".to_owned()));
+    assert!(evaluate(&[observed(containers, age_s + 1, healthy()), observed(services, 0, timeout())]).is_err());
+    // Neither shows that the network works now: defib reads its own files locally, and the kernel log is 30 s old.
+    let credentials = Observation {
+        target: ProbeTarget::Local("prod".to_owned()),
+        ..observed(ProbeKind::Credentials, 0, ProbeOutcome::Healthy(ProbeData::Credentials(Vec::new())))
     };
-    let log = seen(ProbeKind::TalosDmesg, 30, Seen::Healthy(Facts::TalosDmesg(KernelLog::default())));
-    assert!(judged(&[own, log, seen(services, 0, mute())]).is_err());
+    let log = observed(ProbeKind::TalosDmesg, 30, ProbeOutcome::Healthy(ProbeData::TalosDmesg(KernelLog::default())));
+    assert!(evaluate(&[credentials, log, observed(services, 0, timeout())]).is_err());
 }
 
 #[test]
-fn the_way_is_broken_where_more_are_mute_than_the_quorum_that_serves_can_spare() {
-    let judged = |mute: &[&str], serves: bool| {
-        let mut world = World::default();
-        let lost = || Seen::Unhealthy(Failure::Timeout(Stage::Connect));
-        mute.iter().for_each(|node| world.fold(of(node, ProbeKind::Apiserver, lost())));
-        let read = Seen::Healthy(Facts::EtcdRead { took: Duration::from_millis(2) });
-        world.fold(of("cp3", ProbeKind::EtcdReadLinearizable, if serves { read } else { lost() }));
-        let elsewhere = Elsewhere { answers: true, ..Elsewhere::default() };
-        with(&world, elsewhere, &ProbeKind::ALL, |case| judge(&not_isolated::CHECK, case))
+fn isolated_if_more_nodes_are_unreachable_than_a_serving_quorum_can_spare() {
+    let evaluate = |unreachable: &[&str], serves: bool| {
+        let mut store = ObservationStore::default();
+        let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect));
+        unreachable.iter().for_each(|node| store.observe(observation(node, ProbeKind::Apiserver, timeout())));
+        let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if serves { read } else { timeout() }));
+        let elsewhere = FleetContext { any_responds: true, ..FleetContext::default() };
+        with_context(&store, elsewhere, &ProbeKind::ALL, |ctx| run_check(&not_isolated::CHECK, ctx))
     };
     let connected = Ok("a network check address or another cluster answers".to_owned());
-    assert_eq!(judged(&[], true), connected);
-    assert_eq!(judged(&["cp1"], true), connected, "three voters spare one");
-    let hold = judged(&["cp1", "cp2"], true).unwrap_err();
-    assert!(hold.text.starts_with("2 nodes do not answer defib"), "{}", hold.text);
-    assert_eq!(hold.lifts, Lift::Clears("machine-unreachable"));
-    assert_eq!(judged(&["cp1", "cp2"], false), connected, "nobody serves: they may well be dead");
+    assert_eq!(evaluate(&[], true), connected);
+    assert_eq!(evaluate(&["cp1"], true), connected, "three voters spare one");
+    let blocker = evaluate(&["cp1", "cp2"], true).unwrap_err();
+    assert!(blocker.text.starts_with("2 nodes do not answer defib"), "{}", blocker.text);
+    assert_eq!(blocker.unblock_condition, UnblockCondition::FindingCloses("machine-unreachable"));
+    assert_eq!(evaluate(&["cp1", "cp2"], false), connected, "nobody serves: they may well be dead");
 }
 
 #[test]
 fn a_machine_waits_for_a_disruptive_run_in_another_cluster_and_a_service_does_not() {
-    let elsewhere = Elsewhere { disrupted: true, ..Elsewhere::default() };
-    let judged = |steps: Option<Vec<Action>>| {
-        with(&World::default(), elsewhere, &ProbeKind::ALL, |case| {
-            let playbook = Playbook { steps: steps.unwrap_or(case.playbook.steps.clone()), ..case.playbook.clone() };
-            judge(&one_at_a_time::CHECK, &Case { playbook: &playbook, ..*case })
+    let elsewhere = FleetContext { disruption_in_progress: true, ..FleetContext::default() };
+    let evaluate = |steps: Option<Vec<Action>>| {
+        with_context(&ObservationStore::default(), elsewhere, &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook { steps: steps.unwrap_or(ctx.playbook.steps.clone()), ..ctx.playbook.clone() };
+            run_check(&one_at_a_time::CHECK, &CheckContext { playbook: &playbook, ..*ctx })
         })
     };
-    let hold = judged(None).unwrap_err();
-    assert_eq!((hold.text.as_str(), hold.lifts), ("a repair takes a node of another cluster down", Lift::RunEnds));
+    let blocker = evaluate(None).unwrap_err();
+    assert_eq!(
+        (blocker.text.as_str(), blocker.unblock_condition),
+        ("a repair takes a node of another cluster down", UnblockCondition::RunEnds)
+    );
     let deadline = Duration::from_secs(60);
     let restart = Action::RestartService { service: RestartableService::Kubelet, deadline };
-    assert_eq!(judged(Some(vec![restart])), Ok("no other repair is running".to_owned()));
+    assert_eq!(evaluate(Some(vec![restart])), Ok("no other repair is running".to_owned()));
 }
 
 #[test]
-fn a_service_that_its_own_talos_calls_unhealthy_is_a_view_of_its_own() {
-    let judged = |healthy: Option<bool>| {
-        let mut world = World::default();
-        let service = service("etcd", "Running", healthy);
+fn unhealthy_talos_service_counts_as_an_independent_view() {
+    let evaluate = |healthy: Option<bool>| {
+        let mut store = ObservationStore::default();
+        let service = talos_service("etcd", "Running", healthy);
         let services = TalosServices { services: vec![service], ..TalosServices::default() };
-        world.fold(seen(ProbeKind::TalosServices, 0, Seen::Healthy(Facts::TalosServices(services))));
-        world.fold(seen(ProbeKind::EtcdStatus, 0, Seen::Unhealthy(Failure::Timeout(Stage::Response))));
-        about_cp2(&world, |case| judge(&two_views::CHECK, case))
+        store.observe(observed(ProbeKind::TalosServices, 0, ProbeOutcome::Healthy(ProbeData::TalosServices(services))));
+        store.observe(observed(
+            ProbeKind::EtcdStatus,
+            0,
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)),
+        ));
+        with_cp2_context(&store, |ctx| run_check(&two_views::CHECK, ctx))
     };
     let both = "defib's probe etcd.status fails (response timed out); Talos reports etcd as unhealthy (defib does not check the hypervisor)";
-    assert_eq!(judged(Some(false)), Ok(both.to_owned()));
+    assert_eq!(evaluate(Some(false)), Ok(both.to_owned()));
     for healthy in [Some(true), None] {
-        let text = judged(healthy).unwrap_err().text;
-        let one = "there is one: defib's probe etcd.status fails (response timed out). Other sources: Talos reports no fault;";
-        assert!(text.contains(one), "{text}");
+        let text = evaluate(healthy).unwrap_err().text;
+        let single_view = "there is one: defib's probe etcd.status fails (response timed out). Other sources: Talos reports no fault;";
+        assert!(text.contains(single_view), "{text}");
     }
 }
 
 #[test]
-fn what_fails_everywhere_or_may_be_ours_is_no_view_of_a_node() {
-    let judged = |kind: ProbeKind, failure: Failure, another_serves: bool| {
-        let mut world = World::default();
-        let service = service("etcd", "Running", Some(false));
+fn cluster_wide_and_client_side_failures_do_not_count_as_a_view() {
+    let evaluate = |kind: ProbeKind, failure: ProbeFailure, another_serves: bool| {
+        let mut store = ObservationStore::default();
+        let service = talos_service("etcd", "Running", Some(false));
         let services = TalosServices { services: vec![service], ..TalosServices::default() };
-        world.fold(seen(ProbeKind::TalosServices, 0, Seen::Healthy(Facts::TalosServices(services))));
-        world.fold(seen(kind, 0, Seen::Unhealthy(failure)));
-        let read = Seen::Healthy(Facts::EtcdRead { took: Duration::from_millis(2) });
-        let late = Seen::Unhealthy(Failure::Timeout(Stage::Response));
-        world.fold(of("cp3", ProbeKind::EtcdReadLinearizable, if another_serves { read } else { late }));
-        about_cp2(&world, |case| judge(&two_views::CHECK, case)).is_ok()
+        store.observe(observed(ProbeKind::TalosServices, 0, ProbeOutcome::Healthy(ProbeData::TalosServices(services))));
+        store.observe(observed(kind, 0, ProbeOutcome::Unhealthy(failure)));
+        let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        let timeout = ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
+        store.observe(observation("cp3", ProbeKind::EtcdReadLinearizable, if another_serves { read } else { timeout }));
+        with_cp2_context(&store, |ctx| run_check(&two_views::CHECK, ctx)).is_ok()
     };
-    let late = || Failure::Timeout(Stage::Response);
-    assert!(judged(ProbeKind::EtcdReadLinearizable, late(), true));
-    assert!(!judged(ProbeKind::EtcdReadLinearizable, late(), false), "a quorum that is lost fails every read");
-    assert!(judged(ProbeKind::Apiserver, late(), false));
+    let timeout = || ProbeFailure::Timeout(TimeoutStage::Response);
+    assert!(evaluate(ProbeKind::EtcdReadLinearizable, timeout(), true));
+    assert!(!evaluate(ProbeKind::EtcdReadLinearizable, timeout(), false), "a quorum that is lost fails every read");
+    assert!(evaluate(ProbeKind::Apiserver, timeout(), false));
     assert!(
-        !judged(
+        !evaluate(
             ProbeKind::Apiserver,
-            Failure::Tls { fault: TlsFault::Expired(None), detail: "expired".to_owned() },
+            ProbeFailure::Tls { fault: TlsFault::Expired(None), detail: "expired".to_owned() },
             true
         ),
         "the certificate may be ours"
     );
-    assert!(!judged(ProbeKind::EtcdStatus, Failure::Garbage("HTTP/1.1".to_owned()), true));
+    assert!(!evaluate(ProbeKind::EtcdStatus, ProbeFailure::Malformed("HTTP/1.1".to_owned()), true));
 }
 
 #[test]
-fn where_nobody_can_tell_of_starvation_that_is_said_and_holds_nothing() {
-    let judged = |sources: &[ProbeKind]| {
-        with(&World::default(), Elsewhere::default(), sources, |case| judge(&not_starved::CHECK, case))
+fn not_starved_passes_with_a_note_if_no_source_is_configured() {
+    let evaluate = |sources: &[ProbeKind]| {
+        with_context(&ObservationStore::default(), FleetContext::default(), sources, |ctx| {
+            run_check(&not_starved::CHECK, ctx)
+        })
     };
-    assert_eq!(judged(&[ProbeKind::TalosServices]), Ok("defib.yaml has no `talos`".to_owned()));
-    assert!(judged(&[ProbeKind::TalosMachine]).is_err(), "a source that has not answered yet is no clearance");
+    assert_eq!(evaluate(&[ProbeKind::TalosServices]), Ok("defib.yaml has no `talos`".to_owned()));
+    assert!(evaluate(&[ProbeKind::TalosMachine]).is_err(), "a source that has not answered yet is no clearance");
 }
 
 #[test]
-fn every_guard_can_be_left_out_by_its_name_and_no_other_with_it() {
+fn each_guard_can_be_disabled_individually_by_name() {
     for guard in GUARDS {
-        let left = Guards::all_but(guard.name).unwrap();
-        let named: Vec<_> = left.in_force().map(|one| one.name).collect();
-        assert_eq!(named.len(), GUARDS.len() - 1);
-        assert!(!named.contains(&guard.name));
-        assert_eq!(left.wants_fresh(), guard.name != "fresh");
+        let guards = GuardSet::all_but(guard.name).unwrap();
+        let names: Vec<_> = guards.enabled().map(|check| check.name).collect();
+        assert_eq!(names.len(), GUARDS.len() - 1);
+        assert!(!names.contains(&guard.name));
+        assert_eq!(guards.requires_fresh_data(), guard.name != "fresh");
     }
-    assert!(Guards::all_but("no-such-guard").is_none());
+    assert!(GuardSet::all_but("no-such-guard").is_none());
 }
 
-/// What the member of a node answers; the member of `cp2`, number 2, leads.
-fn member(node: &str, applied_index: u64) -> [Observation; 2] {
+/// Builds the observations of a node's etcd member. Member 2, on `cp2`, is the leader.
+fn member_observations(node: &str, applied_index: u64) -> [Observation; 2] {
     let member_id = u64::from(node.as_bytes()[2] - b'0');
     let status = EtcdStatus { cluster_id: 7, member_id, leader: 2, applied_index, ..EtcdStatus::default() };
-    let read = Facts::EtcdRead { took: Duration::from_millis(2) };
-    let facts = [(ProbeKind::EtcdStatus, Facts::EtcdStatus(status)), (ProbeKind::EtcdReadLinearizable, read)];
-    facts.map(|(kind, facts)| of(node, kind, Seen::Healthy(facts)))
+    let read = ProbeData::EtcdRead { latency: Duration::from_millis(2) };
+    let facts = [(ProbeKind::EtcdStatus, ProbeData::EtcdStatus(status)), (ProbeKind::EtcdReadLinearizable, read)];
+    facts.map(|(kind, facts)| observation(node, kind, ProbeOutcome::Healthy(facts)))
 }
 
 #[test]
-fn the_voter_that_has_applied_most_leads_next_and_the_first_of_equals() {
-    let world_of = |cp1: u64, cp3: u64| {
-        let mut world = World::default();
+fn next_leader_is_first_voter_with_highest_applied_index() {
+    let store_with = |cp1: u64, cp3: u64| {
+        let mut store = ObservationStore::default();
         [("cp1", cp1), ("cp2", 5_000), ("cp3", cp3)]
             .into_iter()
-            .flat_map(|(node, applied)| member(node, applied))
-            .for_each(|one| world.fold(one));
-        world
+            .flat_map(|(node, applied)| member_observations(node, applied))
+            .for_each(|item| store.observe(item));
+        store
     };
     let chosen = |cp1, cp3| {
-        about_cp2(&world_of(cp1, cp3), |case| {
-            next_leader::next_leader(&case.view, case.patient).cloned().map_err(|why| why.to_string())
+        with_cp2_context(&store_with(cp1, cp3), |ctx| {
+            next_leader::choose_next_leader(&ctx.view, ctx.target_node).cloned().map_err(|reason| reason.to_string())
         })
     };
     assert_eq!(chosen(4_998, 4_999), Ok("cp3".to_owned()));
     assert_eq!(chosen(4_999, 4_998), Ok("cp1".to_owned()));
     assert_eq!(chosen(4_999, 4_999), Ok("cp1".to_owned()));
     assert_eq!(chosen(4_000, 3_999), Ok("cp1".to_owned()), "a thousand entries behind is near enough");
-    let alone = about_cp2(&world_of(4_999, 4_999), |case| {
-        let settings = ClusterSettings { nodes: vec!["cp2".to_owned()], ..case.view.settings.clone() };
-        next_leader::next_leader(&View { settings: &settings, ..case.view }, case.patient)
-            .map_err(|why| why.to_string())
+    let alone = with_cp2_context(&store_with(4_999, 4_999), |ctx| {
+        let settings = ClusterSettings { nodes: vec!["cp2".to_owned()], ..ctx.view.settings.clone() };
+        next_leader::choose_next_leader(&ClusterView { settings: &settings, ..ctx.view }, ctx.target_node)
+            .map_err(|reason| reason.to_string())
             .cloned()
     });
     assert_eq!(alone, Err("cp2 is the only voter of etcd".to_owned()));
-    let nobody = "no other member of etcd can take over: cp1: 1001 entries behind; cp3: 1001 entries behind";
-    assert_eq!(chosen(3_999, 3_999), Err(nobody.to_owned()));
+    let no_candidate = "no other member of etcd can take over: cp1: 1001 entries behind; cp3: 1001 entries behind";
+    assert_eq!(chosen(3_999, 3_999), Err(no_candidate.to_owned()));
 }
 
 #[test]
-fn a_member_that_answers_under_another_number_than_its_peers_list_is_not_lost() {
-    let lost = |answers_as: Option<u64>| {
-        let mut world = World::default();
+fn member_with_an_id_its_peers_do_not_list_is_not_lost() {
+    let lost = |reported_id: Option<u64>| {
+        let mut store = ObservationStore::default();
         for node in ["cp1", "cp3"] {
             let members = [1, 2, 3].map(|id| EtcdMember { id, ..EtcdMember::default() }).to_vec();
-            let list = Facts::EtcdMembers(EtcdMembers { cluster_id: 7, members, asked_at: None });
-            let [mut status, mut own] = member(node, 5_000);
-            if let Seen::Healthy(Facts::EtcdStatus(status)) = &mut status.seen {
+            let list = ProbeData::EtcdMembers(EtcdMembers { cluster_id: 7, members, probed_address: None });
+            let [mut status, mut member_list] = member_observations(node, 5_000);
+            if let ProbeOutcome::Healthy(ProbeData::EtcdStatus(status)) = &mut status.outcome {
                 status.errors = vec!["memberID:2 alarm:CORRUPT ".to_owned()];
             }
-            (own.kind, own.seen) = (ProbeKind::EtcdMembers, Seen::Healthy(list));
-            [status, own].into_iter().for_each(|one| world.fold(one));
+            (member_list.kind, member_list.outcome) = (ProbeKind::EtcdMembers, ProbeOutcome::Healthy(list));
+            [status, member_list].into_iter().for_each(|item| store.observe(item));
         }
-        if let Some(member_id) = answers_as {
-            let status = Facts::EtcdStatus(EtcdStatus { member_id, ..EtcdStatus::default() });
-            world.fold(seen(ProbeKind::EtcdStatus, 0, Seen::Healthy(status)));
+        if let Some(member_id) = reported_id {
+            let status = ProbeData::EtcdStatus(EtcdStatus { member_id, ..EtcdStatus::default() });
+            store.observe(observed(ProbeKind::EtcdStatus, 0, ProbeOutcome::Healthy(status)));
         }
-        about_cp2(&world, |case| {
-            member_lost::lost(&case.view, case.patient).map(|why| why.to_string()).map_err(|why| why.to_string())
+        with_cp2_context(&store, |ctx| {
+            member_lost::confirm_member_lost(&ctx.view, ctx.target_node)
+                .map(|reason| reason.to_string())
+                .map_err(|reason| reason.to_string())
         })
     };
-    let named = Ok("the CORRUPT alarm names this node's member 2 alone".to_owned());
-    assert_eq!(lost(None), named);
-    assert_eq!(lost(Some(2)), named);
+    let alarmed = Ok("the CORRUPT alarm names this node's member 2 alone".to_owned());
+    assert_eq!(lost(None), alarmed);
+    assert_eq!(lost(Some(2)), alarmed);
     assert_eq!(lost(Some(9)), Err("it answers as member 9, but the other members list 2".to_owned()));
 }
 
 #[test]
-fn without_a_quorum_only_what_stands_still_is_touched_and_a_paused_machine_is_woken_but_not_reset() {
+fn without_quorum_only_stopped_vms_are_started_and_paused_vms_resumed() {
     let deadline = Duration::from_secs(60);
     let restart = || Action::RestartService { service: RestartableService::Kubelet, deadline };
-    let judged = |state: VmState, step: Action| {
-        let mut world = World::default();
+    let evaluate = |state: VmState, step: Action| {
+        let mut store = ObservationStore::default();
         let vm = VirtualMachine { host: "pve1".to_owned(), state, ..VirtualMachine::default() };
-        world.fold(seen(ProbeKind::HypervisorVm, 0, Seen::Healthy(Facts::HypervisorVm(Box::new(vm)))));
-        world.fold(seen(ProbeKind::EtcdStatus, 0, Seen::Unhealthy(Failure::Timeout(Stage::Connect))));
-        with(&world, Elsewhere::default(), &ProbeKind::ALL, |case| {
-            let playbook = Playbook { steps: vec![step], ..case.playbook.clone() };
-            judge(&quorum::CHECK, &Case { playbook: &playbook, ..*case })
+        store.observe(observed(
+            ProbeKind::HypervisorVm,
+            0,
+            ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
+        ));
+        store.observe(observed(
+            ProbeKind::EtcdStatus,
+            0,
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)),
+        ));
+        with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook { steps: vec![step], ..ctx.playbook.clone() };
+            run_check(&quorum::CHECK, &CheckContext { playbook: &playbook, ..*ctx })
         })
     };
-    let vm = |deed| Action::Vm { deed, at: None, deadline };
-    let mute = "defib cannot tell whether etcd has quorum: cp1: defib has not checked etcd's status yet";
-    assert_eq!(judged(VmState::Running, restart()).unwrap_err().text, mute);
-    assert_eq!(judged(VmState::Paused, vm(VmDeed::Reset)).unwrap_err().text, mute);
-    let says = |word: &str| format!("etcd on cp2 does not run anyway: pve1 reports the VM as {word}");
-    assert_eq!(judged(VmState::Paused, vm(VmDeed::Resume)), Ok(says("paused")));
-    assert_eq!(judged(VmState::Stopped, vm(VmDeed::Start)), Ok(says("stopped")));
+    let vm = |operation| Action::Vm { operation, location: None, deadline };
+    let unknown_quorum = "defib cannot tell whether etcd has quorum: cp1: defib has not checked etcd's status yet";
+    assert_eq!(evaluate(VmState::Running, restart()).unwrap_err().text, unknown_quorum);
+    assert_eq!(evaluate(VmState::Paused, vm(VmOperation::Reset)).unwrap_err().text, unknown_quorum);
+    let message = |state: &str| format!("etcd on cp2 does not run anyway: pve1 reports the VM as {state}");
+    assert_eq!(evaluate(VmState::Paused, vm(VmOperation::Resume)), Ok(message("paused")));
+    assert_eq!(evaluate(VmState::Stopped, vm(VmOperation::Start)), Ok(message("stopped")));
 }
 
 #[test]
-fn only_a_machine_that_is_running_is_touched_and_the_patients_stage_must_be_told() {
-    let late = || Seen::Unhealthy(Failure::Timeout(Stage::Response));
-    let stage = |word: &str| Seen::Healthy(Facts::TalosStage(word.to_owned()));
-    let judged = |node: &str, told: Seen| {
-        let mut world = booted(7_200);
-        world.fold(of(node, ProbeKind::TalosStage, told));
-        about_cp2(&world, |case| judge(&undisturbed::CHECK, case))
+fn requires_running_stage_and_a_known_stage_on_the_target_node() {
+    let timeout = || ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response));
+    let stage = |name: &str| ProbeOutcome::Healthy(ProbeData::TalosStage(name.to_owned()));
+    let evaluate = |node: &str, reported: ProbeOutcome| {
+        let mut store = store_with_recent_boot(7_200);
+        store.observe(observation(node, ProbeKind::TalosStage, reported));
+        with_cp2_context(&store, |ctx| run_check(&undisturbed::CHECK, ctx))
     };
-    let nobody = Ok("no maintenance is under way anywhere".to_owned());
-    assert_eq!(judged("cp2", stage("running")), nobody);
-    let others =
+    let undisturbed_message = Ok("no maintenance is under way anywhere".to_owned());
+    assert_eq!(evaluate("cp2", stage("running")), undisturbed_message);
+    let other_stages =
         ["unknown", "booting", "installing", "maintenance", "rebooting", "shutting down", "resetting", "upgrading"];
-    for word in others.into_iter().chain(["number 9"]) {
-        let text = format!("Talos reports the stage of cp2 as {word}; defib waits until it is running");
-        assert_eq!(judged("cp2", stage(word)).unwrap_err().text, text);
-        assert!(judged("cp1", stage(word)).is_err(), "before a machine is taken down every stage counts");
+    for name in other_stages.into_iter().chain(["number 9"]) {
+        let text = format!("Talos reports the stage of cp2 as {name}; defib waits until it is running");
+        assert_eq!(evaluate("cp2", stage(name)).unwrap_err().text, text);
+        assert!(evaluate("cp1", stage(name)).is_err(), "before a machine is taken down every stage counts");
     }
-    assert_eq!(judged("cp2", late()).unwrap_err().lifts, Lift::Fresh(ProbeKind::TalosStage));
-    assert_eq!(judged("cp1", late()), nobody);
+    assert_eq!(
+        evaluate("cp2", timeout()).unwrap_err().unblock_condition,
+        UnblockCondition::FreshProbe(ProbeKind::TalosStage)
+    );
+    assert_eq!(evaluate("cp1", timeout()), undisturbed_message);
 }
 
-/// Each of these addresses is answered by a machine with this host name.
-fn answering(addresses: &[(&str, &str)]) -> World {
-    let mut world = World::default();
+/// Builds a store in which each node's address is answered by a machine with the given host name.
+fn store_with_identities(addresses: &[(&str, &str)]) -> ObservationStore {
+    let mut store = ObservationStore::default();
     for (node, host_name) in addresses {
-        let who = Identity { host_name: (*host_name).to_owned(), ..Identity::default() };
-        world.fold(of(node, ProbeKind::TalosIdentity, Seen::Healthy(Facts::TalosIdentity(who))));
+        let machine = MachineIdentity { host_name: (*host_name).to_owned(), ..MachineIdentity::default() };
+        store.observe(observation(
+            node,
+            ProbeKind::TalosIdentity,
+            ProbeOutcome::Healthy(ProbeData::TalosIdentity(machine)),
+        ));
     }
-    world
+    store
 }
 
 #[test]
-fn where_one_nodes_address_leads_to_another_node_both_are_left_alone_and_the_third_is_not() {
-    let judged = |addresses: &[(&str, &str)], steps: Vec<Action>| {
-        with(&answering(addresses), Elsewhere::default(), &ProbeKind::ALL, |case| {
-            let playbook = Playbook { steps, ..case.playbook.clone() };
-            judge(&identity::CHECK, &Case { playbook: &playbook, ..*case }).map_err(|hold| hold.text)
+fn swapped_addresses_block_both_nodes_but_not_the_third() {
+    let evaluate = |addresses: &[(&str, &str)], steps: Vec<Action>| {
+        with_context(&store_with_identities(addresses), FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook { steps, ..ctx.playbook.clone() };
+            run_check(&identity::CHECK, &CheckContext { playbook: &playbook, ..*ctx }).map_err(|blocker| blocker.text)
         })
     };
     let deadline = Duration::from_secs(60);
     let restart = || vec![Action::RestartService { service: RestartableService::Kubelet, deadline }];
-    let own = Ok("cp2.example.com answers at the address of cp2".to_owned());
-    assert_eq!(judged(&[("cp1", "cp1"), ("cp2", "cp2.example.com")], restart()), own);
-    let way_out = "correct the nodes' addresses in defib.yaml. Two may be swapped";
-    let swapped = judged(&[("cp1", "cp1"), ("cp2", "cp3"), ("cp3", "cp2")], restart());
-    assert_eq!(swapped, Err(format!("cp3 answers at the address of cp2; {way_out}")));
-    let twice = judged(&[("cp2", "cp2"), ("cp3", "cp2")], restart());
-    assert_eq!(twice, Err(format!("cp2 answers at the address of cp3; {way_out}")));
-    let others = [("cp1", "cp3"), ("cp2", "cp2"), ("cp3", "cp1")];
-    assert!(judged(&others, restart()).is_ok());
-    assert!(judged(&others, vec![Action::ReclaimSpace { deadline }]).is_err(), "it goes through every member");
-    let unknown = judged(&[("cp2", "talos-7f3")], restart()).unwrap_err();
+    let matches = Ok("cp2.example.com answers at the address of cp2".to_owned());
+    assert_eq!(evaluate(&[("cp1", "cp1"), ("cp2", "cp2.example.com")], restart()), matches);
+    let hint = "correct the nodes' addresses in defib.yaml. Two may be swapped";
+    let swapped = evaluate(&[("cp1", "cp1"), ("cp2", "cp3"), ("cp3", "cp2")], restart());
+    assert_eq!(swapped, Err(format!("cp3 answers at the address of cp2; {hint}")));
+    let twice = evaluate(&[("cp2", "cp2"), ("cp3", "cp2")], restart());
+    assert_eq!(twice, Err(format!("cp2 answers at the address of cp3; {hint}")));
+    let peers_swapped = [("cp1", "cp3"), ("cp2", "cp2"), ("cp3", "cp1")];
+    assert!(evaluate(&peers_swapped, restart()).is_ok());
+    assert!(evaluate(&peers_swapped, vec![Action::ReclaimSpace { deadline }]).is_err(), "it goes through every member");
+    let unknown = evaluate(&[("cp2", "talos-7f3")], restart()).unwrap_err();
     assert!(unknown.ends_with("give the node the host name and the address of its machine in defib.yaml"), "{unknown}");
-    assert!(judged(&[("cp1", "cp1")], restart()).is_err(), "who answers must be known");
-    assert_eq!(judged(&[], vec![Action::CollectEvidence]), Ok("it changes nothing".to_owned()));
+    assert!(evaluate(&[("cp1", "cp1")], restart()).is_err(), "who answers must be known");
+    assert_eq!(evaluate(&[], vec![Action::CollectEvidence]), Ok("it changes nothing".to_owned()));
 }
 
 #[test]
-fn whoever_answered_at_an_address_lately_may_answer_there_again() {
-    let judged = |ago_s: u64| {
-        let mut world = answering(&[("cp2", "cp2")]);
-        let who = Identity { host_name: "cp3".to_owned(), ..Identity::default() };
-        // An observation that comes late is dropped, so this one is seen first.
-        let mut seen_first = World::default();
-        seen_first.fold(seen(ProbeKind::TalosIdentity, ago_s, Seen::Healthy(Facts::TalosIdentity(who))));
-        world.strangers = seen_first.strangers;
-        about_cp2(&world, |case| judge(&identity::CHECK, case))
+fn recent_identity_mismatch_blocks_for_five_minutes() {
+    let evaluate = |ago_s: u64| {
+        let mut store = store_with_identities(&[("cp2", "cp2")]);
+        let machine = MachineIdentity { host_name: "cp3".to_owned(), ..MachineIdentity::default() };
+        // Out-of-order observations are dropped, so record this one in a separate store.
+        let mut earlier = ObservationStore::default();
+        earlier.observe(observed(
+            ProbeKind::TalosIdentity,
+            ago_s,
+            ProbeOutcome::Healthy(ProbeData::TalosIdentity(machine)),
+        ));
+        store.foreign_machines = earlier.foreign_machines;
+        with_cp2_context(&store, |ctx| run_check(&identity::CHECK, ctx))
     };
-    let hold = judged(299).unwrap_err();
-    assert!(hold.text.starts_with("cp3 answered at the address of cp2 4m59s ago"), "{}", hold.text);
-    assert_eq!(hold.lifts, Lift::At(Tick(601_000)));
-    assert!(judged(300).is_ok());
+    let blocker = evaluate(299).unwrap_err();
+    assert!(blocker.text.starts_with("cp3 answered at the address of cp2 4m59s ago"), "{}", blocker.text);
+    assert_eq!(blocker.unblock_condition, UnblockCondition::At(MonotonicTime(601_000)));
+    assert!(evaluate(300).is_ok());
 }
 
 #[test]
-fn a_machine_that_stands_still_need_not_say_who_it_is_to_its_hypervisor_and_to_nobody_else() {
-    let judged = |cpu_percent: f64, step: Action| {
-        let mut world = World::default();
+fn frozen_vm_skips_identity_only_for_hypervisor_actions() {
+    let evaluate = |cpu_percent: f64, step: Action| {
+        let mut store = ObservationStore::default();
         let vm = VirtualMachine { cpu_percent: Some(cpu_percent), ..VirtualMachine::default() };
-        world.fold(seen(ProbeKind::HypervisorVm, 0, Seen::Healthy(Facts::HypervisorVm(Box::new(vm)))));
-        with(&world, Elsewhere::default(), &ProbeKind::ALL, |case| {
-            let playbook = Playbook { steps: vec![Action::CollectEvidence, step], ..case.playbook.clone() };
-            judge(&identity::CHECK, &Case { playbook: &playbook, ..*case }).is_ok()
+        store.observe(observed(
+            ProbeKind::HypervisorVm,
+            0,
+            ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
+        ));
+        with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            let playbook = Playbook { steps: vec![Action::CollectEvidence, step], ..ctx.playbook.clone() };
+            run_check(&identity::CHECK, &CheckContext { playbook: &playbook, ..*ctx }).is_ok()
         })
     };
     let deadline = Duration::from_secs(60);
-    let reset = || Action::Vm { deed: VmDeed::Reset, at: None, deadline };
-    assert!(judged(0.4, reset()));
-    assert!(!judged(40.0, reset()), "it works, and can say who it is");
-    assert!(!judged(0.4, Action::RebootNode { mode: RebootMode::Default, deadline }));
+    let reset = || Action::Vm { operation: VmOperation::Reset, location: None, deadline };
+    assert!(evaluate(0.4, reset()));
+    assert!(!evaluate(40.0, reset()), "it works, and can say who it is");
+    assert!(!evaluate(0.4, Action::RebootNode { mode: RebootMode::Default, deadline }));
 }
 
 #[test]
-fn what_talos_relays_of_etcd_is_no_view_beside_talos_itself() {
-    let judged = |path: Path| {
-        let mut world = World::default();
-        let service = Service {
+fn etcd_status_relayed_by_talos_is_not_a_second_view() {
+    let evaluate = |path: ProbePath| {
+        let mut store = ObservationStore::default();
+        let service = TalosService {
             was_healthy: true,
             id: "etcd".to_owned(),
             state: "Running".to_owned(),
             healthy: Some(false),
             ran_at: None,
-            said: String::new(),
+            last_event: String::new(),
         };
         let services = TalosServices { services: vec![service], ..TalosServices::default() };
-        world.fold(seen(ProbeKind::TalosServices, 0, Seen::Healthy(Facts::TalosServices(services))));
-        let silent = seen(ProbeKind::EtcdStatus, 0, Seen::Unhealthy(Failure::Timeout(Stage::Response)));
-        world.fold(Observation { path, ..silent });
-        about_cp2(&world, |case| judge(&two_views::CHECK, case)).is_ok()
+        store.observe(observed(ProbeKind::TalosServices, 0, ProbeOutcome::Healthy(ProbeData::TalosServices(services))));
+        let timed_out =
+            observed(ProbeKind::EtcdStatus, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+        store.observe(Observation { path, ..timed_out });
+        with_cp2_context(&store, |ctx| run_check(&two_views::CHECK, ctx)).is_ok()
     };
-    assert!(judged(Path::Direct) && !judged(Path::Talos));
+    assert!(evaluate(ProbePath::Direct) && !evaluate(ProbePath::Talos));
 }
 
 #[test]
-fn two_kills_after_a_revival_within_the_hour_hold_and_none_of_its_own_instant_is_counted() {
-    let judged = |revived_s: u64, kills_s: &[u64]| {
-        let mut world = World::default();
+fn two_oom_kills_strictly_after_a_run_block_for_an_hour() {
+    let evaluate = |run_ago_s: u64, kills_s: &[u64]| {
+        let mut store = ObservationStore::default();
         let kill = |ago_s: &u64| OomKill {
             process: "kube-apiserver".to_owned(),
             rss_bytes: 0,
-            ago: Duration::from_secs(*ago_s),
+            age: Duration::from_secs(*ago_s),
             report: None,
         };
         let log = KernelLog { oom_kills: kills_s.iter().map(kill).collect(), ..KernelLog::default() };
-        world.fold(seen(ProbeKind::TalosDmesg, 0, Seen::Healthy(Facts::TalosDmesg(log))));
-        with(&world, Elsewhere::default(), &ProbeKind::ALL, |case| {
+        store.observe(observed(ProbeKind::TalosDmesg, 0, ProbeOutcome::Healthy(ProbeData::TalosDmesg(log))));
+        with_context(&store, FleetContext::default(), &ProbeKind::ALL, |ctx| {
             let run = Reservation {
                 cluster: "prod".to_owned(),
                 node: "cp2".to_owned(),
-                playbook: case.playbook.name.clone(),
+                playbook: ctx.playbook.name.clone(),
                 run: "R-1".to_owned(),
                 class: ActionClass::Service,
                 at: UnixMs(0),
-                age: Some(Duration::from_secs(revived_s)),
-                ended: Effect::Ended,
+                age: Some(Duration::from_secs(run_ago_s)),
+                effect: RunEffect::Ended,
                 action: String::new(),
-                unheard: None,
+                unconfirmed_restart: None,
                 changed_nothing: false,
             };
-            let ledger = Ledger::open(vec![run], &[], case.now);
-            judge(&memory_suffices::CHECK, &Case { ledger: &ledger, ..*case })
+            let ledger = ActionLedger::open(vec![run], &[], ctx.now);
+            run_check(&memory_suffices::CHECK, &CheckContext { ledger: &ledger, ..*ctx })
         })
     };
-    let hold = judged(3_599, &[600, 100]).unwrap_err();
-    assert_eq!(hold.lifts, Lift::At(Tick(601_000)));
-    assert_eq!(judged(3_600, &[600, 100]), Ok("p did not run on cp2 within 1h".to_owned()));
-    assert_eq!(judged(600, &[600, 100]), Ok("kube-apiserver was OOM-killed 1 times since the last run".to_owned()));
+    let blocker = evaluate(3_599, &[600, 100]).unwrap_err();
+    assert_eq!(blocker.unblock_condition, UnblockCondition::At(MonotonicTime(601_000)));
+    assert_eq!(evaluate(3_600, &[600, 100]), Ok("p did not run on cp2 within 1h".to_owned()));
+    assert_eq!(evaluate(600, &[600, 100]), Ok("kube-apiserver was OOM-killed 1 times since the last run".to_owned()));
 }
 
 #[test]
-fn a_frozen_machine_is_one_that_its_serving_peers_have_lost_too() {
-    let judged = |unsent: Option<[Option<f64>; 2]>, sources: &[ProbeKind]| {
-        let mut world = World::default();
+fn vm_counts_as_frozen_only_if_serving_peers_cannot_reach_it() {
+    let evaluate = |send_failures: Option<[Option<f64>; 2]>, sources: &[ProbeKind]| {
+        let mut store = ObservationStore::default();
         let vm = VirtualMachine {
             host: "pve1".to_owned(),
-            answers: Some(true),
+            qmp_responds: Some(true),
             cpu_percent: Some(0.4),
             ..VirtualMachine::default()
         };
-        world.fold(seen(ProbeKind::HypervisorVm, 0, Seen::Healthy(Facts::HypervisorVm(Box::new(vm)))));
+        store.observe(observed(
+            ProbeKind::HypervisorVm,
+            0,
+            ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))),
+        ));
         let host = HypervisorHost { cpu_percent: Some(30.0), ..HypervisorHost::default() };
-        world.fold(seen(ProbeKind::HypervisorHost, 0, Seen::Healthy(Facts::HypervisorHost(Box::new(host)))));
-        let read = Seen::Healthy(Facts::EtcdRead { took: Duration::from_millis(2) });
-        world.fold(of("cp1", ProbeKind::EtcdReadLinearizable, read));
-        for (ago_s, peer_sent_failures) in [10, 0].into_iter().zip(unsent.unwrap_or_default()) {
+        store.observe(observed(
+            ProbeKind::HypervisorHost,
+            0,
+            ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host))),
+        ));
+        let read = ProbeOutcome::Healthy(ProbeData::EtcdRead { latency: Duration::from_millis(2) });
+        store.observe(observation("cp1", ProbeKind::EtcdReadLinearizable, read));
+        for (ago_s, peer_sent_failures) in [10, 0].into_iter().zip(send_failures.unwrap_or_default()) {
             let metrics = EtcdMetrics { peer_sent_failures, ..EtcdMetrics::default() };
-            let at = Tick(600_000 - ago_s * 1_000);
-            let scrape = of("cp1", ProbeKind::EtcdMetrics, Seen::Healthy(Facts::EtcdMetrics(Box::new(metrics))));
-            if unsent.is_some() {
-                world.fold(Observation { sent: at, at, ..scrape });
+            let at = MonotonicTime(600_000 - ago_s * 1_000);
+            let scrape = observation(
+                "cp1",
+                ProbeKind::EtcdMetrics,
+                ProbeOutcome::Healthy(ProbeData::EtcdMetrics(Box::new(metrics))),
+            );
+            if send_failures.is_some() {
+                store.observe(Observation { sent_at: at, finished_at: at, ..scrape });
             }
         }
-        with(&world, Elsewhere::default(), sources, |case| judge(&vm_hangs::CHECK, case))
+        with_context(&store, FleetContext::default(), sources, |ctx| run_check(&vm_hangs::CHECK, ctx))
     };
-    let all = &ProbeKind::ALL;
+    let all_kinds = &ProbeKind::ALL;
     let hangs = || Ok("cp2 runs and uses 0.4 % of its processors, and its etcd does not answer".to_owned());
-    assert_eq!(judged(Some([Some(3.0), Some(4.0)]), all), hangs());
-    let hold = judged(Some([Some(3.0), Some(3.0)]), all).unwrap_err();
-    assert_eq!(hold.text, "etcd on cp1 reaches all other members");
-    let hold = judged(None, all).unwrap_err();
+    assert_eq!(evaluate(Some([Some(3.0), Some(4.0)]), all_kinds), hangs());
+    let blocker = evaluate(Some([Some(3.0), Some(3.0)]), all_kinds).unwrap_err();
+    assert_eq!(blocker.text, "etcd on cp1 reaches all other members");
+    let blocker = evaluate(None, all_kinds).unwrap_err();
     assert_eq!(
-        (hold.text.as_str(), hold.lifts),
-        ("defib has not checked etcd's metrics yet", Lift::Fresh(ProbeKind::EtcdMetrics))
+        (blocker.text.as_str(), blocker.unblock_condition),
+        ("defib has not checked etcd's metrics yet", UnblockCondition::FreshProbe(ProbeKind::EtcdMetrics))
     );
-    // Metrics that no source gives, or that a member does not report, speak against nothing.
-    let others: Vec<_> = all.iter().copied().filter(|kind| *kind != ProbeKind::EtcdMetrics).collect();
-    assert_eq!(judged(None, &others), hangs());
-    assert_eq!(judged(Some([None, None]), all), hangs());
+    // Metrics that have no source, or that a member does not report, do not block.
+    let without_metrics: Vec<_> = all_kinds.iter().copied().filter(|kind| *kind != ProbeKind::EtcdMetrics).collect();
+    assert_eq!(evaluate(None, &without_metrics), hangs());
+    assert_eq!(evaluate(Some([None, None]), all_kinds), hangs());
 }
 
-/// What the hypervisor reports of `cp2`, which does not answer.
-fn mute_on_its_host(vm: VirtualMachine) -> World {
-    let mut world = World::default();
-    world.fold(seen(ProbeKind::HypervisorVm, 0, Seen::Healthy(Facts::HypervisorVm(Box::new(vm)))));
+/// Builds a store in which `cp2` is unresponsive and its hypervisor reports `vm`.
+fn store_with_unresponsive_vm(vm: VirtualMachine) -> ObservationStore {
+    let mut store = ObservationStore::default();
+    store.observe(observed(ProbeKind::HypervisorVm, 0, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm)))));
     let host = HypervisorHost { name: "pve1".to_owned(), cpu_percent: Some(99.0), ..HypervisorHost::default() };
-    world.fold(seen(ProbeKind::HypervisorHost, 0, Seen::Healthy(Facts::HypervisorHost(Box::new(host)))));
+    store.observe(observed(
+        ProbeKind::HypervisorHost,
+        0,
+        ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host))),
+    ));
     for kind in [ProbeKind::TalosServices, ProbeKind::TalosIdentity, ProbeKind::TalosStage, ProbeKind::EtcdStatus] {
-        world.fold(seen(kind, 0, Seen::Unhealthy(Failure::Timeout(Stage::Response))));
+        store.observe(observed(kind, 0, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response))));
     }
-    world
+    store
 }
 
 #[test]
-fn a_starved_machine_gets_a_larger_share_whatever_it_answers_and_nothing_else_is_done_to_it() {
+fn unresponsive_starved_vm_may_be_prioritised_but_not_reset() {
     let deadline = Duration::from_secs(30);
     let vm = VirtualMachine { host: "pve1".to_owned(), pressure_cpu_percent: Some(80.0), ..VirtualMachine::default() };
-    let held = |deed: VmDeed, vm: &VirtualMachine| -> Vec<&str> {
-        with(&mute_on_its_host(vm.clone()), Elsewhere::default(), &ProbeKind::ALL, |case| {
-            let playbook = Playbook { steps: vec![Action::Vm { deed, at: None, deadline }], ..case.playbook.clone() };
-            let case = Case { playbook: &playbook, ..*case };
+    let blocking_guards = |operation: VmOperation, vm: &VirtualMachine| -> Vec<&str> {
+        with_context(&store_with_unresponsive_vm(vm.clone()), FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            let playbook =
+                Playbook { steps: vec![Action::Vm { operation, location: None, deadline }], ..ctx.playbook.clone() };
+            let ctx = CheckContext { playbook: &playbook, ..*ctx };
             let guards = [&identity::CHECK, &undisturbed::CHECK, &quorum::CHECK, &service::CHECK, &two_views::CHECK];
-            guards.into_iter().filter(|guard| (guard.judge)(&case).is_err()).map(|guard| guard.name).collect()
+            guards.into_iter().filter(|guard| (guard.evaluate)(&ctx).is_err()).map(|guard| guard.name).collect()
         })
     };
-    assert_eq!(held(VmDeed::Prioritise, &vm), [""; 0]);
-    assert_eq!(held(VmDeed::Reset, &vm), ["identity", "undisturbed", "quorum", "service", "two-views"]);
+    assert_eq!(blocking_guards(VmOperation::Prioritise, &vm), [""; 0]);
+    assert_eq!(blocking_guards(VmOperation::Reset, &vm), ["identity", "undisturbed", "quorum", "service", "two-views"]);
     let locked = VirtualMachine { lock: Some("backup".to_owned()), ..vm };
-    assert_eq!(held(VmDeed::Prioritise, &locked), ["undisturbed"]);
+    assert_eq!(blocking_guards(VmOperation::Prioritise, &locked), ["undisturbed"]);
 }
 
 #[test]
-fn a_share_is_raised_only_where_that_helps_and_up_to_1024() {
+fn cpu_share_is_raised_only_if_that_helps_and_up_to_1024() {
     let starved = VirtualMachine {
         id: 102,
         host: "pve1".to_owned(),
@@ -709,20 +806,22 @@ fn a_share_is_raised_only_where_that_helps_and_up_to_1024() {
         cpu_units: Some(100),
         ..VirtualMachine::default()
     };
-    let judged = |vm: VirtualMachine| {
-        with(&mute_on_its_host(vm), Elsewhere::default(), &ProbeKind::ALL, |case| judge(&vm_starved::CHECK, case))
+    let evaluate = |vm: VirtualMachine| {
+        with_context(&store_with_unresponsive_vm(vm), FleetContext::default(), &ProbeKind::ALL, |ctx| {
+            run_check(&vm_starved::CHECK, ctx)
+        })
     };
     let passes = "the VM of cp2 waits for a CPU 80 % of the time, with a share of 100";
-    assert_eq!(judged(starved.clone()), Ok(passes.to_owned()));
-    let others = [
+    assert_eq!(evaluate(starved.clone()), Ok(passes.to_owned()));
+    let blocked_cases = [
         (VirtualMachine { pressure_cpu_percent: Some(0.0), ..starved.clone() }, "pve1 does not report whether"),
         (VirtualMachine { pressure_cpu_percent: Some(20.0), ..starved.clone() }, "the VM of cp2 waits for a CPU 20 %"),
         (VirtualMachine { cpu_limit: Some(1.5), ..starved.clone() }, "VM 102 (cp2) has a cpulimit of 1.5"),
         (VirtualMachine { cpu_units: None, ..starved.clone() }, "pve1 does not report the CPU share of cp2"),
         (VirtualMachine { cpu_units: Some(1_024), ..starved }, "the VM of cp2 has cpuunits 1024 already"),
     ];
-    for (vm, why) in others {
-        let text = judged(vm).unwrap_err().text;
-        assert!(text.starts_with(why), "{text}");
+    for (vm, expected) in blocked_cases {
+        let text = evaluate(vm).unwrap_err().text;
+        assert!(text.starts_with(expected), "{text}");
     }
 }

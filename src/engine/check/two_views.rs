@@ -1,122 +1,130 @@
-//! Guard: before defib takes a machine down, two views agree that it is unhealthy, and none contradicts them.
+//! Guard: before defib takes a machine down, two independent views must agree that it is unhealthy, and none may
+//! contradict them.
 //!
-//! Views count by failure domain, because two probes over one wire are one view. These are the views:
+//! Views are counted by failure domain, because two probes over one network path are one view:
 //!
-//! - defib's own: its probes of the node's processes, except where a lost quorum or a certificate can be what fails.
-//! - The node's own: what Talos on that machine reports of its services and containers. It comes over the same wire and
-//!   counts all the same, because it is an answer. A broken network can keep that answer from defib, but cannot make it
-//!   up.
-//! - Its peers': the node's member does not serve, all others do, and one of them fails to send to a peer, which can
-//!   then only be this member. Or their leader receives nothing from it.
-//! - The hypervisor's: the virtual machine stands still, or its CPUs are idle, or they only spin. A machine that runs
-//!   and works contradicts no other view, because a process may hang.
+//! - defib's probes of the node's processes, except where the cause could be a lost quorum or a certificate.
+//! - What Talos on the node reports about its services and containers. It uses the same network path but still counts,
+//!   because it is a response: a broken network can drop it but cannot fabricate it.
+//! - The etcd peers: the node's member is not serving, all others are, and one of them fails to send to a peer, which
+//!   can only be this member. Or their leader receives nothing from it.
+//! - The hypervisor: the VM is not running, or its CPUs are idle or spinning. A VM that runs normally contradicts no
+//!   other view, because a process may hang.
 //!
-//! Before defib repairs a VIP whose holder does not answer, somebody else must miss that node, too.
+//! Before defib repairs a VIP whose holder is unresponsive, a second source must confirm that the holder is gone.
 //!
-//! If peers that serve follow the node's member as their leader, that contradicts.
+//! Serving peers that follow the node's member as their leader are a contradiction.
 //!
-//! Before a member is replaced, its peers' report that it is lost is one view. If the member still answers, only its
-//! data is corrupt. The step then takes the second view itself: it compares the data of all members before it changes
-//! anything.
+//! Before a member is replaced, its peers' report that it is lost is one view. If the member still responds, only its
+//! data is corrupt. The step then provides the second view itself: it compares the data of all members before it
+//! changes anything.
 
-use super::member_lost::lost;
-use super::{Case, Check, Hold, Lift};
+use super::member_lost::confirm_member_lost;
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::action::ActionClass;
-use crate::diagnosis::vip::hidden::silent_holder;
-use crate::finding::Layer;
-use crate::observation::{EtcdStatus, NodeLeases, NodeName, ProbeKind, TalosServices, Target, VirtualMachine};
-use crate::reason::{Reason, reason};
-use crate::view::Look;
+use crate::diagnosis::vip::hidden::unresponsive_holder;
+use crate::finding::StackLayer;
+use crate::observation::{EtcdStatus, NodeLeases, NodeName, ProbeKind, ProbeTarget, TalosServices, VirtualMachine};
+use crate::reason::{ReasonMessage, reason};
+use crate::view::ProbeLookup;
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "two-views",
-    meaning: "before a node is taken down, two independent sources show that it has failed: defib's own probes, Talos on the node, the other members of etcd, its hypervisor. And the node is not the working etcd leader. If the holder of a lost VIP does not answer, its lease, etcd or its hypervisor shows that it is gone",
+    description: "before a node is taken down, two independent sources show that it has failed: defib's own probes, Talos on the node, the other members of etcd, its hypervisor. And the node is not the working etcd leader. If the holder of a lost VIP does not answer, its lease, etcd or its hypervisor shows that it is gone",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    if case.playbook.class() < ActionClass::Disruptive {
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    if ctx.playbook.class() < ActionClass::Disruptive {
         return Vec::new();
     }
-    let own = [
+    let target_probes = [
         ProbeKind::Apiserver,
         ProbeKind::EtcdStatus,
         ProbeKind::TalosServices,
         ProbeKind::TalosContainers,
         ProbeKind::HypervisorVm,
     ];
-    let own = own.map(|kind| (case.target(), kind));
-    let peers = case.view.nodes().iter().filter(|node| *node != case.patient);
+    let target_probes = target_probes.map(|kind| (ctx.probe_target(), kind));
+    let peers = ctx.view.nodes().iter().filter(|node| *node != ctx.target_node);
     let kinds = [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics];
-    own.into_iter().chain(peers.flat_map(|node| kinds.map(|kind| (case.view.node(node), kind)))).collect()
+    target_probes
+        .into_iter()
+        .chain(peers.flat_map(|node| kinds.map(|kind| (ctx.view.node_target(node), kind))))
+        .collect()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    others_miss_the_holder(case)?;
-    if case.playbook.class() < ActionClass::Disruptive {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    check_vip_holder_is_gone(ctx)?;
+    if ctx.playbook.class() < ActionClass::Disruptive {
         return Ok(reason!("it takes no node down"));
     }
-    let (view, patient) = (&case.view, case.patient);
-    // Another view would help, if the configuration can give one.
-    let more = [ProbeKind::Apiserver, ProbeKind::EtcdMetrics].into_iter().find(|kind| !asks(case, *kind));
-    let hold = |reason: Reason| CHECK.hold(reason, more.map_or(Lift::Patient, Lift::Configured));
-    if case.playbook.only_by_hand()
-        && let Ok(lost) = lost(view, patient)
+    let (view, target_node) = (&ctx.view, ctx.target_node);
+    // Another view would help, if one can be configured.
+    let missing_source =
+        [ProbeKind::Apiserver, ProbeKind::EtcdMetrics].into_iter().find(|kind| !has_source(ctx, *kind));
+    let block = |reason: ReasonMessage| {
+        CHECK.block(reason, missing_source.map_or(UnblockCondition::NodeStateChange, UnblockCondition::ProbeConfigured))
+    };
+    if ctx.playbook.is_manual_only()
+        && let Ok(lost) = confirm_member_lost(view, target_node)
     {
-        return match (ours(case).or_else(|_| its_own(case)), view.get::<EtcdStatus>(patient).ok()) {
+        return match (probe_view(ctx).or_else(|_| talos_view(ctx)), view.get::<EtcdStatus>(target_node).ok()) {
             (_, Some(_)) => {
                 Ok(reason!("{lost}; defib compares the data of all members before it changes anything", lost))
             }
-            (Ok(ill), None) => Ok(reason!("{lost}; {ill}", lost, ill)),
-            (Err(not), None) => hold(reason!(
+            (Ok(failures), None) => Ok(reason!("{lost}; {ill}", lost, ill = failures)),
+            (Err(inconclusive), None) => block(reason!(
                 "taking {patient} down needs two independent signs of failure, and there is one: {lost}. Other sources: {not}",
-                patient,
+                patient = target_node,
                 lost,
-                not
+                not = inconclusive
             )),
         };
     }
-    let peers = || view.nodes().iter().filter(|node| *node != patient);
-    let led = |peer: &&NodeName| {
-        let (own, theirs) = (view.world.membership.id_of(patient), view.get::<EtcdStatus>(peer).ok());
-        own.is_some_and(|id| theirs.is_some_and(|status| status.leader == id))
+    let peers = || view.nodes().iter().filter(|node| *node != target_node);
+    let follows_target = |peer: &&NodeName| {
+        let (target_id, peer_status) =
+            (view.store.membership.member_id(target_node), view.get::<EtcdStatus>(peer).ok());
+        target_id.is_some_and(|id| peer_status.is_some_and(|status| status.leader == id))
     };
-    if peers().any(|peer| view.etcd_serving(peer) && led(&peer)) {
-        let reason = reason!("{patient} is the working etcd leader, so it is not taken down", patient);
-        return CHECK.hold(reason, Lift::Patient);
+    if peers().any(|peer| view.is_etcd_serving(peer) && follows_target(&peer)) {
+        let reason = reason!("{patient} is the working etcd leader, so it is not taken down", patient = target_node);
+        return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
-    let views = [ours(case), its_own(case), its_peers(case)].into_iter().chain(beneath(case));
-    let (mut ill, mut not) = (Vec::new(), Vec::new());
+    let views = [probe_view(ctx), talos_view(ctx), peer_view(ctx)].into_iter().chain(hypervisor_view(ctx));
+    let (mut failures, mut inconclusive) = (Vec::new(), Vec::new());
     for view in views {
         match view {
-            Ok(reason) => ill.push(reason),
-            Err(reason) => not.push(reason),
+            Ok(reason) => failures.push(reason),
+            Err(reason) => inconclusive.push(reason),
         }
     }
-    if ill.len() >= 2 {
-        let note = if asks(case, ProbeKind::HypervisorVm) { "" } else { " (defib does not check the hypervisor)" };
-        return Ok(reason!("{ill}{note}", ill, note));
+    if failures.len() >= 2 {
+        let note = if has_source(ctx, ProbeKind::HypervisorVm) { "" } else { " (defib does not check the hypervisor)" };
+        return Ok(reason!("{ill}{note}", ill = failures, note));
     }
-    let seen = if ill.is_empty() { reason!("none") } else { reason!("one: {ill}", ill) };
-    hold(reason!(
+    let summary = if failures.is_empty() { reason!("none") } else { reason!("one: {ill}", ill = failures) };
+    block(reason!(
         "taking {patient} down needs two independent signs of failure, and there is {seen}. Other sources: {not}",
-        patient,
-        seen,
-        not
+        patient = target_node,
+        seen = summary,
+        not = inconclusive
     ))
 }
 
-fn others_miss_the_holder(case: &Case<'_>) -> Result<(), Hold> {
-    let view = &case.view;
-    let for_vip =
-        case.playbook.when.finding.layer() == Layer::Vip && !case.playbook.only_tells() && case.person.is_none();
-    let Some((holder, _)) = silent_holder(view).filter(|_| for_vip) else { return Ok(()) };
+fn check_vip_holder_is_gone(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    let view = &ctx.view;
+    let for_vip = ctx.playbook.trigger.finding.layer() == StackLayer::Vip
+        && !ctx.playbook.is_read_only()
+        && ctx.operator.is_none();
+    let Some((holder, _)) = unresponsive_holder(view).filter(|_| for_vip) else { return Ok(()) };
     let lease_stopped = |node| view.get::<NodeLeases>(node).is_ok_and(|leases| leases.names.contains(holder));
     if view.nodes().iter().any(lease_stopped)
-        || its_peers(&Case { patient: holder, ..*case }).is_ok()
-        || view.ill_beneath(holder).is_some()
+        || peer_view(&CheckContext { target_node: holder, ..*ctx }).is_ok()
+        || view.vm_health_problem(holder).is_some()
     {
         return Ok(());
     }
@@ -124,30 +132,31 @@ fn others_miss_the_holder(case: &Case<'_>) -> Result<(), Hold> {
         "{holder} held the VIP and does not answer defib, but nothing else shows that it is gone. It may still serve others",
         holder
     );
-    CHECK.hold(reason, Lift::Patient)
+    CHECK.block(reason, UnblockCondition::NodeStateChange)
 }
 
-fn asks(case: &Case<'_>, kind: ProbeKind) -> bool {
-    case.view.settings.sources.contains(&kind)
+fn has_source(ctx: &CheckContext<'_>, kind: ProbeKind) -> bool {
+    ctx.view.settings.enabled_probes.contains(&kind)
 }
 
-/// Why the node is unhealthy by this view, or why this view does not show that.
-type ViewOf = Result<Reason, Reason>;
+/// `Ok` with the evidence if this view shows the node as unhealthy, otherwise `Err` with the reason.
+type ViewVerdict = Result<ReasonMessage, ReasonMessage>;
 
-fn ours(case: &Case<'_>) -> ViewOf {
-    let (view, patient) = (&case.view, case.patient);
-    // A read through the quorum fails everywhere at once. It is this member's failure if another member serves.
-    let another_serves = || view.nodes().iter().any(|node| node != patient && view.etcd_serving(node));
+fn probe_view(ctx: &CheckContext<'_>) -> ViewVerdict {
+    let (view, target_node) = (&ctx.view, ctx.target_node);
+    // A linearizable read fails on all members at once when quorum is lost. It counts against this member only if
+    // another member is serving.
+    let another_serves = || view.nodes().iter().any(|node| node != target_node && view.is_etcd_serving(node));
     let kinds = [ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable, ProbeKind::Apiserver];
-    // What Talos relays from etcd is Talos's report, which is a view of its own.
-    let seen_by_us = |kind: &ProbeKind| !view.look_node(patient, *kind).through_talos();
-    let kinds = kinds.into_iter().filter(seen_by_us);
+    // etcd status relayed by Talos belongs to the Talos view.
+    let is_direct = |kind: &ProbeKind| !view.lookup_node(target_node, *kind).is_via_talos();
+    let kinds = kinds.into_iter().filter(is_direct);
     for kind in kinds.filter(|kind| *kind != ProbeKind::EtcdReadLinearizable || another_serves()) {
-        match view.look_node(patient, kind).failure() {
-            // A certificate or a request that is not accepted may be defib's fault. An answer in another protocol does
-            // not come from the node's process.
+        match view.lookup_node(target_node, kind).failure() {
+            // A rejected certificate or request may be defib's fault. A response in another protocol does not come from
+            // the node's process.
             None => {}
-            Some(failure) if failure.is_unreadable() => {}
+            Some(failure) if failure.is_inconclusive() => {}
             Some(failure) => {
                 return Ok(reason!(
                     "defib's probe {probe} fails ({failure})",
@@ -160,9 +169,10 @@ fn ours(case: &Case<'_>) -> ViewOf {
     Err(reason!("defib's probes succeed"))
 }
 
-fn its_own(case: &Case<'_>) -> ViewOf {
-    let (view, patient) = (&case.view, case.patient);
-    let services = view.get::<TalosServices>(patient).map_err(|why| reason!("no report from Talos ({why})", why))?;
+fn talos_view(ctx: &CheckContext<'_>) -> ViewVerdict {
+    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let services =
+        view.get::<TalosServices>(target_node).map_err(|cause| reason!("no report from Talos ({why})", why = cause))?;
     for id in ["etcd", "kubelet", "cri", "containerd"] {
         match services.service(id) {
             Some(service) if !service.is_running() => {
@@ -174,25 +184,28 @@ fn its_own(case: &Case<'_>) -> ViewOf {
             _ => {}
         }
     }
-    if view.apiserver_container_runs(patient) == Some(false) {
+    if view.is_apiserver_running(target_node) == Some(false) {
         return Ok(reason!("Talos reports the API server's container as stopped"));
     }
     Err(reason!("Talos reports no fault"))
 }
 
-fn its_peers(case: &Case<'_>) -> ViewOf {
-    let (view, patient) = (&case.view, case.patient);
-    let peers = || view.nodes().iter().filter(|node| *node != patient);
+fn peer_view(ctx: &CheckContext<'_>) -> ViewVerdict {
+    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let peers = || view.nodes().iter().filter(|node| *node != target_node);
     if peers().count() == 0 {
         return Err(reason!("etcd has no other member"));
     }
-    if view.etcd_serving(patient) {
+    if view.is_etcd_serving(target_node) {
         return Err(reason!("its etcd works"));
     }
-    if let Some(silent) = peers().find(|peer| !view.etcd_serving(peer)) {
-        return Err(reason!("the other members of etcd cannot tell, because {silent} does not work either", silent));
+    if let Some(not_serving) = peers().find(|peer| !view.is_etcd_serving(peer)) {
+        return Err(reason!(
+            "the other members of etcd cannot tell, because {silent} does not work either",
+            silent = not_serving
+        ));
     }
-    if let Some(leader) = view.leader_without(patient) {
+    if let Some(leader) = view.leader_without_traffic_from(target_node) {
         return Ok(reason!("etcd on {leader} receives nothing from it", leader));
     }
     for peer in peers() {
@@ -202,24 +215,24 @@ fn its_peers(case: &Case<'_>) -> ViewOf {
             }
             Ok(Some(_)) => {}
             Ok(None) => return Err(reason!("etcd on {peer} does not report whether it reaches the others", peer)),
-            Err(why) => return Err(reason!("no report from the other members of etcd ({why})", why)),
+            Err(cause) => return Err(reason!("no report from the other members of etcd ({why})", why = cause)),
         }
     }
     Err(reason!("the other members of etcd reach it"))
 }
 
-/// None if no hypervisor is asked.
-fn beneath(case: &Case<'_>) -> Option<ViewOf> {
+/// Returns `None` if no hypervisor is configured.
+fn hypervisor_view(ctx: &CheckContext<'_>) -> Option<ViewVerdict> {
     let kind = ProbeKind::HypervisorVm;
-    if matches!(case.view.look_node(case.patient, kind), Look::NotAsked) {
+    if matches!(ctx.view.lookup_node(ctx.target_node, kind), ProbeLookup::NotConfigured) {
         return None;
     }
-    Some(match case.view.get::<VirtualMachine>(case.patient) {
-        Ok(vm) => match case.view.ill_beneath(case.patient) {
-            Some(what) => Ok(reason!("{host} reports that its VM {what}", host = vm.host, what)),
-            None if vm.cpu().is_some() => Err(reason!("{host} reports that its VM works", host = vm.host)),
+    Some(match ctx.view.get::<VirtualMachine>(ctx.target_node) {
+        Ok(vm) => match ctx.view.vm_health_problem(ctx.target_node) {
+            Some(symptom) => Ok(reason!("{host} reports that its VM {what}", host = vm.host, what = symptom)),
+            None if vm.cpu_usage().is_some() => Err(reason!("{host} reports that its VM works", host = vm.host)),
             None => Err(reason!("{host} does not report whether its VM works", host = vm.host)),
         },
-        Err(why) => Err(reason!("no report from its hypervisor ({why})", why)),
+        Err(cause) => Err(reason!("no report from its hypervisor ({why})", why = cause)),
     })
 }

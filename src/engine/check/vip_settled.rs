@@ -1,25 +1,25 @@
-//! Requirement: the VIP has not moved often lately. If it has, this repair would only add one more move.
+//! Requirement: the VIP is not flapping. If it is, this repair would only add one more move.
 
-use super::{Case, Check, Hold, Lift};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::diagnosis::vip::flapping;
-use crate::observation::{ProbeKind, Target};
-use crate::reason::{Reason, reason};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "vip-settled",
-    meaning: "the virtual address (VIP) moved fewer than 4 times within the last 15 minutes",
+    description: "the virtual address (VIP) moved fewer than 4 times within the last 15 minutes",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    vec![(Target::Vip(case.view.cluster.clone()), ProbeKind::Vip)]
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    vec![(ProbeTarget::Vip(ctx.view.cluster.clone()), ProbeKind::Vip)]
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let (moves, within) = (flapping::moves(&case.view), case.view.time(&flapping::WITHIN));
-    let limit = usize::try_from(case.view.count(&flapping::MOVES)).unwrap_or(usize::MAX);
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let (moves, within) = (flapping::recent_moves(&ctx.view), ctx.view.threshold_duration(&flapping::MOVE_WINDOW));
+    let limit = usize::try_from(ctx.view.threshold_count(&flapping::MOVE_LIMIT)).unwrap_or(usize::MAX);
     let count = moves.len();
     // The check passes again when the oldest of the newest `limit` moves is too old to count.
     match moves.iter().rev().nth(limit.saturating_sub(1)) {
@@ -27,7 +27,7 @@ fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
         Some(at) => {
             let reason =
                 reason!("the VIP moved {count} times within {within}. This repair would move it again", count, within);
-            CHECK.hold(reason, Lift::At(*at + within))
+            CHECK.block(reason, UnblockCondition::At(*at + within))
         }
     }
 }

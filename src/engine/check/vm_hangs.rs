@@ -1,101 +1,112 @@
-//! Requirement: the virtual machine is frozen. It runs, its QEMU answers, and its CPUs are idle or only spin. Its etcd
-//! member does not serve, and the peers that serve have lost it, too, because a machine that only defib cannot reach
-//! may well work. A reset of a machine that is only slow would lose what it was about to finish.
+//! Requirement: the VM is frozen. It is running, its QEMU responds, and its CPUs are idle or spinning. Its etcd member
+//! is not serving, and the serving peers cannot reach it either, because a machine that only defib cannot reach may be
+//! healthy. Resetting a machine that is only slow would lose its work in progress.
 //!
-//! Two other faults look the same from outside, and no reset fixes them: a QEMU that hangs, which no reset reaches, and
-//! a machine that gets no CPU time.
+//! Two other faults look the same from outside and a reset fixes neither: a hung QEMU, which no reset reaches, and a
+//! CPU-starved VM.
 
-use super::{Case, Check, Hold, Lift};
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
 use crate::diagnosis::host::busy;
 use crate::diagnosis::machine::host_starved::{self, PRESSURE_CLEAR_BELOW};
-use crate::observation::{HypervisorHost, ProbeKind, Target, VirtualMachine, VmState};
-use crate::reason::{Reason, reason};
+use crate::observation::{HypervisorHost, ProbeKind, ProbeTarget, VirtualMachine, VmState};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "vm-hangs",
-    meaning: "the node's VM is frozen: its QEMU answers, it uses less than 1 % of its CPU or at least 98 %, it does not wait for a CPU, its host is not busy, its etcd does not answer, and the other members of etcd cannot reach it",
+    description: "the node's VM is frozen: its QEMU answers, it uses less than 1 % of its CPU or at least 98 %, it does not wait for a CPU, its host is not busy, its etcd does not answer, and the other members of etcd cannot reach it",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::HypervisorVm;
+const PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    let own = [KIND, ProbeKind::HypervisorHost].map(|kind| (case.target(), kind)).into_iter();
-    let all = [ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics].into_iter();
-    own.chain(all.flat_map(|kind| case.everywhere(kind))).collect()
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    let target_probes = [PROBE, ProbeKind::HypervisorHost].map(|kind| (ctx.probe_target(), kind)).into_iter();
+    let etcd_kinds = [ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdMetrics].into_iter();
+    target_probes.chain(etcd_kinds.flat_map(|kind| ctx.on_all_nodes(kind))).collect()
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let (view, patient) = (&case.view, case.patient);
-    let vm = match view.get::<VirtualMachine>(patient) {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let vm = match view.get::<VirtualMachine>(target_node) {
         Ok(vm) => vm,
-        Err(why) => {
-            return CHECK.hold(reason!("defib cannot see the VM of {patient}: {why}", patient, why), case.answer(KIND));
+        Err(cause) => {
+            return CHECK.block(
+                reason!("defib cannot see the VM of {patient}: {why}", patient = target_node, why = cause),
+                ctx.wait_for_probe(PROBE),
+            );
         }
     };
-    its_qemu_answers(case, vm)?;
-    if view.etcd_serving(patient) {
-        return CHECK.hold(reason!("etcd on {patient} works", patient), Lift::Patient);
+    check_qemu_responds(ctx, vm)?;
+    if view.is_etcd_serving(target_node) {
+        return CHECK
+            .block(reason!("etcd on {patient} works", patient = target_node), UnblockCondition::NodeStateChange);
     }
-    it_gets_its_time(case, vm)?;
-    peers_have_lost(case)?;
-    match view.ill_beneath(patient) {
-        Some(what) => Ok(reason!("{patient} {what}, and its etcd does not answer", patient, what)),
-        None if vm.cpu().is_none() => {
-            let reason = reason!("{host} does not report whether the VM of {patient} works", host = vm.host, patient);
-            CHECK.hold(reason, case.answer(KIND))
+    check_cpu_not_starved(ctx, vm)?;
+    check_peers_lost_contact(ctx)?;
+    match view.vm_health_problem(target_node) {
+        Some(symptom) => {
+            Ok(reason!("{patient} {what}, and its etcd does not answer", patient = target_node, what = symptom))
         }
-        None => {
-            CHECK.hold(reason!("{host} reports that the VM of {patient} works", host = vm.host, patient), Lift::Patient)
+        None if vm.cpu_usage().is_none() => {
+            let reason = reason!(
+                "{host} does not report whether the VM of {patient} works",
+                host = vm.host,
+                patient = target_node
+            );
+            CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
+        None => CHECK.block(
+            reason!("{host} reports that the VM of {patient} works", host = vm.host, patient = target_node),
+            UnblockCondition::NodeStateChange,
+        ),
     }
 }
 
-/// The machine runs, and its own QEMU can be asked to reset it.
-fn its_qemu_answers(case: &Case<'_>, vm: &VirtualMachine) -> Result<(), Hold> {
-    let (patient, host, id) = (case.patient, &vm.host, vm.id);
-    match (&vm.state, vm.answers) {
+/// Checks that the VM is running and that its QEMU can receive a reset.
+fn check_qemu_responds(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<(), Blocker> {
+    let (target_node, host, id) = (ctx.target_node, &vm.host, vm.id);
+    match (&vm.state, vm.qmp_responds) {
         (VmState::Running, Some(true)) => Ok(()),
-        (VmState::Running, Some(false)) => CHECK.hold(
+        (VmState::Running, Some(false)) => CHECK.block(
             reason!(
                 "the QEMU process of {patient} does not answer {host}, so no reset reaches it. Check the storage of {host}. Then run `qm stop {id}` and `qm start {id}`",
-                patient,
+                patient = target_node,
                 host,
                 id
             ),
-            Lift::Person,
+            UnblockCondition::OperatorChange,
         ),
         (VmState::Running, None) => {
-            let reason = reason!("{host} does not report whether the QEMU process of {patient} answers", host, patient);
-            CHECK.hold(reason, case.answer(KIND))
+            let reason = reason!("{host} does not report whether the QEMU process of {patient} answers", host, patient = target_node);
+            CHECK.block(reason, ctx.wait_for_probe(PROBE))
         }
         (state, _) => {
             let state = state.to_string();
-            CHECK.hold(reason!("{host} reports the VM of {patient} as {state}", host, patient, state), Lift::Patient)
+            CHECK.block(reason!("{host} reports the VM of {patient} as {state}", host, patient = target_node, state), UnblockCondition::NodeStateChange)
         }
     }
 }
 
-/// A guest that does little may only get little CPU time.
-fn it_gets_its_time(case: &Case<'_>, vm: &VirtualMachine) -> Result<(), Hold> {
-    let (view, patient) = (&case.view, case.patient);
-    let told = |percent: f64| format!("{percent:.0}");
-    if let Some(pressure) = vm.pressure().filter(|pressure| *pressure >= view.threshold(&PRESSURE_CLEAR_BELOW)) {
+/// An idle-looking guest may only be starved of CPU.
+fn check_cpu_not_starved(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<(), Blocker> {
+    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let format_percent = |percent: f64| format!("{percent:.0}");
+    if let Some(pressure) = vm.cpu_pressure().filter(|pressure| *pressure >= view.threshold(&PRESSURE_CLEAR_BELOW)) {
         let reason = reason!(
             "the VM of {patient} waits for a CPU {pressure} % of the time, so it may only be starved",
-            patient,
-            pressure = told(pressure)
+            patient = target_node,
+            pressure = format_percent(pressure)
         );
-        return CHECK.hold(reason, Lift::Clears(host_starved::RULE.name));
+        return CHECK.block(reason, UnblockCondition::FindingCloses(host_starved::RULE.name));
     }
     let kind = ProbeKind::HypervisorHost;
-    let host = match view.get::<HypervisorHost>(patient) {
+    let host = match view.get::<HypervisorHost>(target_node) {
         Ok(host) => host,
-        Err(why) => {
-            let reason = reason!("defib cannot see the host of {patient}: {why}", patient, why);
-            return CHECK.hold(reason, case.answer(kind));
+        Err(cause) => {
+            let reason = reason!("defib cannot see the host of {patient}: {why}", patient = target_node, why = cause);
+            return CHECK.block(reason, ctx.wait_for_probe(kind));
         }
     };
     match host.cpu_percent {
@@ -103,37 +114,42 @@ fn it_gets_its_time(case: &Case<'_>, vm: &VirtualMachine) -> Result<(), Hold> {
             let reason = reason!(
                 "{host} does not report its CPU use, so {patient} may be slow and not frozen",
                 host = host.name,
-                patient
+                patient = target_node
             );
-            CHECK.hold(reason, case.answer(kind))
+            CHECK.block(reason, ctx.wait_for_probe(kind))
         }
         Some(percent) if percent >= view.threshold(&busy::RAISED_ABOVE) => {
             let reason = reason!(
                 "{host} uses {cpu_percent} % of its CPU, so {patient} may be slow and not frozen",
                 host = host.name,
-                cpu_percent = told(percent),
-                patient
+                cpu_percent = format_percent(percent),
+                patient = target_node
             );
-            CHECK.hold(reason, Lift::Patient)
+            CHECK.block(reason, UnblockCondition::NodeStateChange)
         }
         Some(_) => Ok(()),
     }
 }
 
-/// The leader knows that, because it hears from each live member. If no leader reports it, a peer that serves and
-/// reaches all others speaks against it. If defib asks for metrics and a peer's are missing, that blocks.
-fn peers_have_lost(case: &Case<'_>) -> Result<(), Hold> {
-    let (view, kind) = (&case.view, ProbeKind::EtcdMetrics);
-    if view.leader_without(case.patient).is_some() {
+/// Passes if the leader, which receives messages from every live member, receives none from this one. Otherwise a
+/// serving peer that reaches all members blocks. So do a peer's missing metrics, if metrics are configured.
+fn check_peers_lost_contact(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    let (view, kind) = (&ctx.view, ProbeKind::EtcdMetrics);
+    if view.leader_without_traffic_from(ctx.target_node).is_some() {
         return Ok(());
     }
-    for peer in view.nodes().iter().filter(|node| *node != case.patient && view.etcd_serving(node)) {
+    for peer in view.nodes().iter().filter(|node| *node != ctx.target_node && view.is_etcd_serving(node)) {
         match view.etcd_window(peer).map(|window| window.peer_failures()) {
             Ok(Some(failures)) if failures > 0.0 => {}
             Ok(Some(_)) => {
-                return CHECK.hold(reason!("etcd on {peer} reaches all other members", peer), Lift::Patient);
+                return CHECK.block(
+                    reason!("etcd on {peer} reaches all other members", peer),
+                    UnblockCondition::NodeStateChange,
+                );
             }
-            Err(why) if view.settings.sources.contains(&kind) => return CHECK.hold(why.into(), Lift::Fresh(kind)),
+            Err(cause) if view.settings.enabled_probes.contains(&kind) => {
+                return CHECK.block(cause.into(), UnblockCondition::FreshProbe(kind));
+            }
             Ok(None) | Err(_) => {}
         }
     }

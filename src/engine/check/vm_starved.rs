@@ -1,104 +1,119 @@
-//! Requirement: a larger CPU share helps the node's virtual machine, and nothing speaks against it.
+//! Requirement: a larger CPU share would help the node's VM, and nothing rules it out.
 //!
-//! The host must report that the machine waits for a CPU, because what the guest reports may have other reasons. A
-//! share has no effect while a CPU limit slows the machine down. defib raises the share to [`PRIORITY_UNITS`] at most,
-//! and never again after somebody lowered it. It reads that from its reservations, so a restart of defib does not
-//! forget it.
+//! The hypervisor must report CPU pressure for the VM, because what the guest reports may have other causes. A share
+//! has no effect while a CPU limit throttles the VM. defib raises the share to at most [`PRIORITY_CPU_UNITS`], and
+//! never again after an operator has lowered it. That is derived from the reservations, so it survives a restart of
+//! defib.
 
-use super::{Case, Check, Hold, Lift};
-use crate::action::PRIORITY_UNITS;
+use super::{Blocker, CheckContext, SafetyCheck, UnblockCondition};
+use crate::action::PRIORITY_CPU_UNITS;
 use crate::diagnosis::machine::host_starved::{PRESSURE_CLEAR_BELOW, RULE};
-use crate::finding::{Subject, Verdict};
-use crate::observation::{ProbeKind, Target, VirtualMachine};
-use crate::reason::{Reason, reason};
+use crate::finding::{FindingSubject, RuleVerdict};
+use crate::observation::{ProbeKind, ProbeTarget, VirtualMachine};
+use crate::reason::{ReasonMessage, reason};
 
-pub(crate) static CHECK: Check = Check {
+pub(crate) static CHECK: SafetyCheck = SafetyCheck {
     name: "vm-starved",
-    meaning: "host-starved is true, the host reports that the node's VM waits for a CPU at least a quarter of the time, the VM has a CPU share (cpuunits) below 1024 and no cpulimit, and nobody lowered a share that defib raised",
+    description: "host-starved is true, the host reports that the node's VM waits for a CPU at least a quarter of the time, the VM has a CPU share (cpuunits) below 1024 and no cpulimit, and nobody lowered a share that defib raised",
     takes_duration: false,
-    needs,
-    judge,
+    required_probes,
+    evaluate,
 };
 
-const KIND: ProbeKind = ProbeKind::HypervisorVm;
+const PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
-fn needs(case: &Case<'_>) -> Vec<(Target, ProbeKind)> {
-    RULE.needs(&case.view, case.patient)
+fn required_probes(ctx: &CheckContext<'_>) -> Vec<(ProbeTarget, ProbeKind)> {
+    RULE.required_probes(&ctx.view, ctx.target_node)
 }
 
-fn judge(case: &Case<'_>) -> Result<Reason, Hold> {
-    let (view, patient) = (&case.view, case.patient);
-    let vm = match view.get::<VirtualMachine>(patient) {
+fn evaluate(ctx: &CheckContext<'_>) -> Result<ReasonMessage, Blocker> {
+    let (view, target_node) = (&ctx.view, ctx.target_node);
+    let vm = match view.get::<VirtualMachine>(target_node) {
         Ok(vm) => vm,
-        Err(why) => {
-            return CHECK.hold(reason!("defib cannot see the VM of {patient}: {why}", patient, why), case.answer(KIND));
+        Err(cause) => {
+            return CHECK.block(
+                reason!("defib cannot see the VM of {patient}: {why}", patient = target_node, why = cause),
+                ctx.wait_for_probe(PROBE),
+            );
         }
     };
     let (host, id) = (&vm.host, vm.id);
-    let least = view.threshold(&PRESSURE_CLEAR_BELOW);
-    let told = |percent: f64| format!("{percent:.0} %");
-    let pressure = match vm.pressure() {
-        Some(pressure) if pressure >= least => told(pressure),
+    let threshold = view.threshold(&PRESSURE_CLEAR_BELOW);
+    let format_percent = |percent: f64| format!("{percent:.0} %");
+    let pressure = match vm.cpu_pressure() {
+        Some(pressure) if pressure >= threshold => format_percent(pressure),
         Some(pressure) => {
-            let (pressure, least) = (told(pressure), told(least));
+            let (pressure, threshold) = (format_percent(pressure), format_percent(threshold));
             let reason = reason!(
                 "the VM of {patient} waits for a CPU {pressure} of the time (needed {least})",
-                patient,
+                patient = target_node,
                 pressure,
-                least
+                least = threshold
             );
-            return CHECK.hold(reason, Lift::Elsewhere);
+            return CHECK.block(reason, UnblockCondition::NotApplicable);
         }
         None => {
-            let reason = reason!("{host} does not report whether the VM of {patient} waits for a CPU", host, patient);
-            return CHECK.hold(reason, case.answer(KIND));
+            let reason = reason!(
+                "{host} does not report whether the VM of {patient} waits for a CPU",
+                host,
+                patient = target_node
+            );
+            return CHECK.block(reason, ctx.wait_for_probe(PROBE));
         }
     };
-    if !matches!((RULE.assess)(view, &Subject::Node(patient.clone()), true), Verdict::Raised(_)) {
-        return CHECK.hold(reason!("{patient} gets enough CPU time", patient), Lift::Patient);
+    if !matches!((RULE.assess)(view, &FindingSubject::Node(target_node.clone()), true), RuleVerdict::Raised(_)) {
+        return CHECK.block(
+            reason!("{patient} gets enough CPU time", patient = target_node),
+            UnblockCondition::NodeStateChange,
+        );
     }
     if let Some(limit) = vm.cpu_limit {
         let limit = limit.to_string();
         let reason = reason!(
             "VM {id} ({patient}) has a cpulimit of {limit}, so a larger share gives it nothing. Remove the limit: `qm set {id} --delete cpulimit`",
             id,
-            patient,
+            patient = target_node,
             limit
         );
-        return CHECK.hold(reason, Lift::Person);
+        return CHECK.block(reason, UnblockCondition::OperatorChange);
     }
-    let own = its_share_can_grow(case, vm)?;
+    let units = raisable_cpu_units(ctx, vm)?;
     Ok(reason!(
         "the VM of {patient} waits for a CPU {pressure} of the time, with a share of {own}",
-        patient,
+        patient = target_node,
         pressure,
-        own
+        own = units
     ))
 }
 
-/// The machine's CPU share, if defib may raise it.
-fn its_share_can_grow(case: &Case<'_>, vm: &VirtualMachine) -> Result<u64, Hold> {
-    let (patient, most) = (case.patient, PRIORITY_UNITS);
-    let Some(own) = vm.cpu_units else {
-        let reason = reason!("{host} does not report the CPU share of {patient}", host = vm.host, patient);
-        return CHECK.hold(reason, case.answer(KIND));
-    };
-    if own >= most {
+/// Returns the VM's current CPU share, or blocks if defib may not raise it.
+fn raisable_cpu_units(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<u64, Blocker> {
+    let (target_node, max_units) = (ctx.target_node, PRIORITY_CPU_UNITS);
+    let Some(units) = vm.cpu_units else {
         let reason =
-            reason!("the VM of {patient} has cpuunits {own} already; defib gives {most} at most", patient, own, most);
-        return CHECK.hold(reason, Lift::Person);
+            reason!("{host} does not report the CPU share of {patient}", host = vm.host, patient = target_node);
+        return CHECK.block(reason, ctx.wait_for_probe(PROBE));
+    };
+    if units >= max_units {
+        let reason = reason!(
+            "the VM of {patient} has cpuunits {own} already; defib gives {most} at most",
+            patient = target_node,
+            own = units,
+            most = max_units
+        );
+        return CHECK.block(reason, UnblockCondition::OperatorChange);
     }
-    match case.ledger.raised_share(case.view.cluster, patient, case.now) {
+    match ctx.ledger.cpu_share_raise_age(ctx.view.cluster, target_node, ctx.now) {
         Some(ago) => {
             let reason = reason!(
                 "defib gave the VM of {patient} cpuunits {most} {ago} ago, and somebody set {own} since. defib does not change it again",
-                patient,
-                most,
+                patient = target_node,
+                most = max_units,
                 ago,
-                own
+                own = units
             );
-            CHECK.hold(reason, Lift::Person)
+            CHECK.block(reason, UnblockCondition::OperatorChange)
         }
-        None => Ok(own),
+        None => Ok(units),
     }
 }

@@ -1,116 +1,120 @@
-//! Component of the guard *undisturbed*: nobody works on a node's virtual machine, and nobody stopped it on purpose.
+//! Component of the `undisturbed` guard: the node's VM is not under maintenance and was not stopped on purpose.
 //!
-//! defib judges by what stopped a machine, never by a user's name: a host that shuts down also stops its guests as
-//! `root@pam`. These stops are on purpose: a person's own task, an order of the HA manager, and a stop from inside
-//! while Talos was shutting down. A machine that went down with its host, crashed or was killed was not stopped on
-//! purpose, unless its configuration says that it does not start by itself. If the host does not report who stopped it,
-//! this check blocks, because a person may have done it.
+//! The check goes by what stopped the VM, never by user name: a host that shuts down also stops its guests as
+//! `root@pam`. Intentional stops are an operator's task, an HA manager request, and a guest shutdown while Talos was
+//! shutting down. A VM that went down with its host, crashed or was killed was not stopped on purpose, unless it is
+//! configured not to start on boot. If the host does not report who stopped it, the check blocks, because an operator
+//! may have.
 //!
-//! Left out: what runs on the machine (`undisturbed`).
+//! Does not check what runs inside the VM; `undisturbed` does.
 
-use super::undisturbed::{CHECK, RUNNING};
-use super::{Case, Hold, Lift};
-use crate::action::{Action, ActionClass, VmDeed};
+use super::undisturbed::{CHECK, STAGE_RUNNING};
+use super::{Blocker, CheckContext, UnblockCondition};
+use crate::action::{Action, ActionClass, VmOperation};
 use crate::diagnosis::host::vm_busy;
-use crate::observation::{HA_ERROR, NodeName, ProbeKind, StoppedBy, VirtualMachine, VmState};
+use crate::observation::{HA_ERROR, NodeName, ProbeKind, VirtualMachine, VmState, VmStopInitiator};
 use crate::reason::reason;
 
-const KIND: ProbeKind = ProbeKind::HypervisorVm;
+const PROBE: ProbeKind = ProbeKind::HypervisorVm;
 
-/// The stages of Talos in which nobody shuts a machine down or changes it.
-const STAYS: [&str; 2] = [RUNNING, "booting"];
+/// The Talos stages in which a machine is not being shut down or changed.
+const NORMAL_STAGES: [&str; 2] = [STAGE_RUNNING, "booting"];
 
-/// Nobody works on a node's virtual machine, as far as its hypervisor reports. If the hypervisor reports nothing, only
-/// a step that takes that very machine down is blocked. A step for a service is not, because the hypervisor often hangs
-/// in the same outages.
-pub(super) fn is_quiet(case: &Case<'_>, node: &NodeName) -> Result<(), Hold> {
-    let disrupts = case.playbook.class() >= ActionClass::Disruptive;
-    let vm = match case.view.get::<VirtualMachine>(node) {
+/// Checks that the hypervisor reports no maintenance on a node's VM. Without a report, only a step that takes this VM
+/// down is blocked. A service step is not, because the hypervisor often hangs in the same outages.
+pub(super) fn check_vm_undisturbed(ctx: &CheckContext<'_>, node: &NodeName) -> Result<(), Blocker> {
+    let disrupts = ctx.playbook.class() >= ActionClass::Disruptive;
+    let vm = match ctx.view.get::<VirtualMachine>(node) {
         Ok(vm) => vm,
-        Err(why) if node == case.patient && disrupts => {
-            let reason = reason!("defib cannot see what the hypervisor does with {node}: {why}", node, why);
-            return CHECK.hold(reason, Lift::Fresh(KIND));
+        Err(cause) if node == ctx.target_node && disrupts => {
+            let reason = reason!("defib cannot see what the hypervisor does with {node}: {why}", node, why = cause);
+            return CHECK.block(reason, UnblockCondition::FreshProbe(PROBE));
         }
         Err(_) => return Ok(()),
     };
-    // During a backup only a resume is allowed. It is not in `prelaunch`: there the backup itself started the machine.
-    let wakes = matches!(case.playbook.step_that_hurts(), Some(Action::Vm { deed: VmDeed::Resume, .. }))
+    // Only a resume is allowed during a backup, and not in `prelaunch`, where the backup itself started the VM.
+    let resumes = matches!(ctx.playbook.mutating_step(), Some(Action::Vm { operation: VmOperation::Resume, .. }))
         && vm.state != VmState::Prelaunch;
-    if let Some(work) = vm.work().find(|work| !(wakes && work.is_backup())) {
+    if let Some(work) = vm.active_operations().find(|work| !(resumes && work.is_backup())) {
         let reason = reason!("the VM of {node} on {host}: {what}", node, host = vm.host, what = work.to_string());
-        return CHECK.hold(reason, Lift::Clears(vm_busy::RULE.name));
+        return CHECK.block(reason, UnblockCondition::FindingCloses(vm_busy::RULE.name));
     }
-    if node != case.patient {
+    if node != ctx.target_node {
         return Ok(());
     }
     match &vm.state {
         VmState::IoError => {
             let reason =
                 reason!("{host} paused {node} because of a disk error. Repair the storage first", host = vm.host, node);
-            CHECK.hold(reason, Lift::Person)
+            CHECK.block(reason, UnblockCondition::OperatorChange)
         }
         VmState::Unlisted | VmState::Unknown(_) if disrupts => {
-            let word = vm.state.to_string();
-            let reason = reason!("{host} reports the state of {node} as {word}", host = vm.host, node, word);
-            CHECK.hold(reason, Lift::Fresh(KIND))
+            let state = vm.state.to_string();
+            let reason = reason!("{host} reports the state of {node} as {word}", host = vm.host, node, word = state);
+            CHECK.block(reason, UnblockCondition::FreshProbe(PROBE))
         }
         _ => {
-            the_manager_is_in_charge(case, vm)?;
-            if vm.state.is_off() { nobody_meant_it(case, vm) } else { Ok(()) }
+            check_ha_not_failed(ctx, vm)?;
+            if vm.state.is_off() { check_stop_unintended(ctx, vm) } else { Ok(()) }
         }
     }
 }
 
-/// HA does not take a machine back that it has given up, even if the machine runs again.
-fn the_manager_is_in_charge(case: &Case<'_>, vm: &VirtualMachine) -> Result<(), Hold> {
-    let orders =
-        matches!(case.playbook.step_that_hurts(), Some(Action::Vm { .. })) && !case.playbook.only_prioritises();
-    if vm.ha.as_deref() != Some(HA_ERROR) || !orders {
+/// HA does not resume managing a VM in the error state, even if the VM runs again.
+fn check_ha_not_failed(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<(), Blocker> {
+    let changes_power_state =
+        matches!(ctx.playbook.mutating_step(), Some(Action::Vm { .. })) && !ctx.playbook.only_raises_cpu_share();
+    if vm.ha_state.as_deref() != Some(HA_ERROR) || !changes_power_state {
         return Ok(());
     }
     let reason = reason!(
         "HA has given up on VM {vm} ({node}). Reset that first: `ha-manager set vm:{vm} --state disabled`, then the same with `started`",
         vm = vm.id,
-        node = case.patient
+        node = ctx.target_node
     );
-    CHECK.hold(reason, Lift::Person)
+    CHECK.block(reason, UnblockCondition::OperatorChange)
 }
 
-/// The machine is off, and nobody stopped it on purpose.
-fn nobody_meant_it(case: &Case<'_>, vm: &VirtualMachine) -> Result<(), Hold> {
-    let (node, host, id) = (case.patient, &vm.host, vm.id);
-    let hold = |reason| CHECK.hold(reason, Lift::Person);
-    match (&vm.stopped_by, case.view.last_stage(node)) {
+/// Checks that a powered-off VM was not stopped on purpose.
+fn check_stop_unintended(ctx: &CheckContext<'_>, vm: &VirtualMachine) -> Result<(), Blocker> {
+    let (node, host, id) = (ctx.target_node, &vm.host, vm.id);
+    let block = |reason| CHECK.block(reason, UnblockCondition::OperatorChange);
+    match (&vm.stopped_by, ctx.view.last_stage(node)) {
         (None, _) => {
             let reason = reason!("{host} does not report who stopped {node}", host, node);
-            return CHECK.hold(reason, case.answer(KIND));
+            return CHECK.block(reason, ctx.wait_for_probe(PROBE));
         }
-        (Some(StoppedBy::Person(who)), _) => {
-            return hold(reason!("{who} stopped {node} on {host}. Start it there if it should run", who, node, host));
+        (Some(VmStopInitiator::User(user)), _) => {
+            return block(reason!(
+                "{who} stopped {node} on {host}. Start it there if it should run",
+                who = user,
+                node,
+                host
+            ));
         }
-        (Some(StoppedBy::Manager), _) => {
-            let how = reason!("`ha-manager set vm:{id} --state started`", id);
-            return hold(reason!("HA is told to keep {node} stopped. If it should run: {how}", node, how));
+        (Some(VmStopInitiator::HaManager), _) => {
+            let command = reason!("`ha-manager set vm:{id} --state started`", id);
+            return block(reason!("HA is told to keep {node} stopped. If it should run: {how}", node, how = command));
         }
-        (Some(StoppedBy::Itself), None) => {
-            return hold(reason!(
+        (Some(VmStopInitiator::Guest), None) => {
+            return block(reason!(
                 "defib has not seen {node} run, so somebody may have shut it down. Start it on {host} if it should run",
                 node,
                 host
             ));
         }
-        (Some(StoppedBy::Itself), Some(stage)) if !STAYS.contains(&stage) => {
-            return hold(reason!(
+        (Some(VmStopInitiator::Guest), Some(stage)) if !NORMAL_STAGES.contains(&stage) => {
+            return block(reason!(
                 "Talos on {node} was {stage} before the VM stopped, so somebody wanted it. Start it on {host} if it should run",
                 node,
                 stage,
                 host
             ));
         }
-        (Some(StoppedBy::Itself | StoppedBy::Host), _) => {}
+        (Some(VmStopInitiator::Guest | VmStopInitiator::Host), _) => {}
     }
     if vm.starts_with_host == Some(false) {
-        return hold(reason!(
+        return block(reason!(
             "VM {id} ({node}) is set not to start by itself (onboot 0). Start it on {host}",
             id,
             node,

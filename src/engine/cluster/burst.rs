@@ -1,48 +1,51 @@
-//! Bursts of probes: when defib suspects a fault, or a target just failed, it asks again at short intervals, over every
-//! path that can contradict or complete the answer.
+//! Probe bursts: when defib suspects a fault or a target has just failed, it probes again at short intervals, over
+//! every path that could contradict or complete the result.
 //!
-//! A suspicion (an open connection ended by itself) costs one probe; only a bad answer widens the burst. Then defib
-//! asks the failed target again, and everything around it whose last answer is older than [`OLD`]: its other kinds of
-//! probe, its peers, the VIP, and the network check addresses, because defib itself may be cut off. A good answer ends
-//! the burst. Only a change starts one, so a lasting outage costs no more than the regular probes.
+//! A suspicion (an open connection was dropped) costs one probe; only a failure widens the burst. A wide burst probes
+//! the failed target again, and everything related whose last result is older than [`REPROBE_AGE`]: the target's other
+//! probe kinds, its peers, the VIP, and the network checks, because defib itself may be cut off. A successful result
+//! ends the burst. Only a change starts one, so a lasting outage costs no more than the regular probes.
 //!
-//! defib asks the hypervisor of a failed machine once. It answers when the machine does not, and has little time itself
-//! in such outages. It asks the machine's own figures, its kernel and etcd's metrics once, too: they show the cause,
-//! and a machine that freezes may not answer at their next turn.
+//! The hypervisor of a failed machine is probed once: it responds when the machine does not, but is itself under load
+//! in such outages. The machine's metrics, its kernel log and etcd's metrics are also probed once: they show the cause,
+//! and a freezing machine may not respond at their next interval.
 //!
-//! Limits: [`AT`] looks in a burst, [`BURSTS_MAX`] bursts of a target within [`WITHIN`], and [`Allowance`] probes for
-//! all clusters together. Beyond them, defib asks at the regular interval. Left out: how the answers are judged.
+//! Limits: [`ROUND_OFFSETS`] rounds per burst, [`MAX_BURSTS`] bursts per target within [`BURST_WINDOW`], and
+//! [`ProbeRateLimiter`] for all clusters together. Beyond these, the regular interval applies. This module does not
+//! evaluate the results.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::observation::{ClusterId, Facts, Failure, Needs, Observation, ProbeKind, Seen, Target, Why};
+use crate::observation::{
+    ClusterId, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbeRequirement, ProbeTarget,
+    UnknownCause,
+};
 use crate::settings::ClusterSettings;
-use crate::time::{Now, Tick};
-use crate::world::World;
+use crate::store::ObservationStore;
+use crate::time::{ClockReading, MonotonicTime};
 
-/// When a burst asks, counted from its beginning.
-const AT: [Duration; 5] = [
+/// The times of a burst's rounds, relative to its start.
+const ROUND_OFFSETS: [Duration; 5] = [
     Duration::ZERO,
     Duration::from_millis(50),
     Duration::from_millis(100),
     Duration::from_millis(200),
     Duration::from_millis(400),
 ];
-/// Beside a failed target, defib asks again what it asked longer ago than this.
-const OLD: Duration = Duration::from_millis(500);
-/// At most this many bursts of one target …
-const BURSTS_MAX: usize = 3;
-/// … within this time.
-const WITHIN: Duration = Duration::from_secs(10);
-/// How often defib looks whether an expired certificate was renewed.
-const RENEWED_WITHIN: Duration = Duration::from_secs(60);
-/// At most this many probes a second for all bursts together, and as many at once.
-const PROBES_MAX: u64 = 128;
+/// A wide burst repeats the probes that were sent longer ago than this.
+const REPROBE_AGE: Duration = Duration::from_millis(500);
+/// The maximum number of bursts per target within [`BURST_WINDOW`].
+const MAX_BURSTS: usize = 3;
+/// The window for [`MAX_BURSTS`].
+const BURST_WINDOW: Duration = Duration::from_secs(10);
+/// How often to check whether an expired certificate was renewed.
+const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The rate per second and the bucket size for the probes of all bursts together.
+const MAX_PROBES_PER_SEC: u64 = 128;
 
-/// The kinds of probe that show at once whether something lives. The kubelet's log, metrics and credentials are not
-/// among them.
-const NODE_KINDS: [ProbeKind; 6] = [
+/// The probe kinds that show immediately whether something is alive. Excludes the kubelet log, metrics and credentials.
+const LIVENESS_PROBES: [ProbeKind; 6] = [
     ProbeKind::TalosServices,
     ProbeKind::TalosContainers,
     ProbeKind::EtcdStatus,
@@ -51,221 +54,250 @@ const NODE_KINDS: [ProbeKind; 6] = [
     ProbeKind::Apiserver,
 ];
 
-/// The kinds of probe that show why something failed. They cost more, so a burst asks them once, and only of its
-/// target.
-const CAUSE_KINDS: [ProbeKind; 3] = [ProbeKind::TalosMachine, ProbeKind::TalosDmesg, ProbeKind::EtcdMetrics];
+/// The probe kinds that show why something failed. They cost more, so a burst sends them once and only to its target.
+const DIAGNOSTIC_PROBES: [ProbeKind; 3] = [ProbeKind::TalosMachine, ProbeKind::TalosDmesg, ProbeKind::EtcdMetrics];
 
 /// The bursts of one cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Bursts {
-    active: BTreeMap<Target, Burst>,
-    /// When the last bursts of a target began.
-    began: BTreeMap<Target, [Option<Tick>; BURSTS_MAX]>,
-    /// When a burst last asked a node for [`CAUSE_KINDS`]. The next one does not within [`WITHIN`].
-    asked_why: BTreeMap<Target, Tick>,
-    /// When a node with an expired certificate was last asked for its certificates.
-    asked_renewed: BTreeMap<Target, Tick>,
+pub(crate) struct BurstScheduler {
+    active: BTreeMap<ProbeTarget, ProbeBurst>,
+    /// The start times of each target's most recent bursts.
+    recent_starts: BTreeMap<ProbeTarget, [Option<MonotonicTime>; MAX_BURSTS]>,
+    /// When a burst last sent [`DIAGNOSTIC_PROBES`] to a node. They are not repeated within [`BURST_WINDOW`].
+    diagnosed_at: BTreeMap<ProbeTarget, MonotonicTime>,
+    /// When the certificates of a node with an expired certificate were last probed.
+    renewal_checked_at: BTreeMap<ProbeTarget, MonotonicTime>,
 }
 
 #[derive(Debug)]
-struct Burst {
-    /// The probe whose good answer ends the burst; none if the answers themselves are the bad news.
-    about: Option<ProbeKind>,
-    began: Tick,
-    /// The next look.
-    next: usize,
-    /// A probe failed, so the burst asks everything around the target, too.
+struct ProbeBurst {
+    /// The probe whose success ends the burst. `None` if a rule raised it from successful probes.
+    trigger: Option<ProbeKind>,
+    started_at: MonotonicTime,
+    /// An index into [`ROUND_OFFSETS`].
+    next_round: usize,
+    /// A probe failed, so the burst also probes everything related to the target.
     wide: bool,
-    /// Its hypervisor was asked.
-    beneath: bool,
+    hypervisor_probed: bool,
 }
 
-impl Bursts {
-    /// An open connection to this target ended by itself.
-    pub(crate) fn suspected(&mut self, target: Target, kind: ProbeKind, now: Tick) {
-        if worth(kind) {
-            self.begin(target, Some(kind), false, now);
+impl BurstScheduler {
+    /// Starts a narrow burst because an open connection to this target was dropped.
+    pub(crate) fn on_suspicion(&mut self, target: ProbeTarget, kind: ProbeKind, now: MonotonicTime) {
+        if is_liveness_probe(kind) {
+            self.start_burst(target, Some(kind), false, now);
         }
     }
 
-    /// Takes an observation, and the newest one before it of the same probe.
-    pub(crate) fn seen(&mut self, observation: &Observation, before: Option<&Observation>, now: Tick) {
+    /// Updates the bursts from an observation and the previous one of the same probe.
+    pub(crate) fn on_observation(
+        &mut self,
+        observation: &Observation,
+        previous: Option<&Observation>,
+        now: MonotonicTime,
+    ) {
         let (target, kind) = (&observation.target, observation.kind);
-        if !worth(kind) {
+        if !is_liveness_probe(kind) {
             return;
         }
-        if bad(&observation.seen) {
+        if is_failure(&observation.outcome) {
             if let Some(burst) = self.active.get_mut(target) {
-                // The suspicion is confirmed: the burst begins again, and asks everything around the target.
-                burst.next = if burst.wide { burst.next } else { 0 };
+                // The suspicion is confirmed: restart the burst as a wide one.
+                burst.next_round = if burst.wide { burst.next_round } else { 0 };
                 burst.wide = true;
-            } else if before.is_some_and(|before| well(&before.seen)) {
-                self.begin(target.clone(), Some(kind), true, now);
+            } else if previous.is_some_and(|previous| is_success(&previous.outcome)) {
+                self.start_burst(target.clone(), Some(kind), true, now);
             }
-        } else if well(&observation.seen)
-            && self.active.get(target).is_some_and(|burst| burst.about == Some(kind) && burst.began <= observation.sent)
+        } else if is_success(&observation.outcome)
+            && self
+                .active
+                .get(target)
+                .is_some_and(|burst| burst.trigger == Some(kind) && burst.started_at <= observation.sent_at)
         {
             self.active.remove(target);
         }
     }
 
-    /// A rule begins to see a fault of this target: defib asks again everything around it.
-    pub(crate) fn raised(&mut self, target: Target, now: Tick) {
+    /// Starts or widens a burst because a rule has begun to report a fault of this target.
+    pub(crate) fn on_rule_raised(&mut self, target: ProbeTarget, now: MonotonicTime) {
         if let Some(burst) = self.active.get_mut(&target) {
             burst.wide = true;
         } else {
-            self.begin(target, None, true, now);
+            self.start_burst(target, None, true, now);
         }
     }
 
-    fn begin(&mut self, target: Target, about: Option<ProbeKind>, wide: bool, now: Tick) {
+    fn start_burst(&mut self, target: ProbeTarget, trigger: Option<ProbeKind>, is_wide: bool, now: MonotonicTime) {
         if self.active.contains_key(&target) {
             return;
         }
-        let began = self.began.entry(target.clone()).or_default();
-        let Some(place) = began.iter_mut().find(|at| at.is_none_or(|at| now.since(at) >= WITHIN)) else { return };
-        *place = Some(now);
-        self.active.insert(target, Burst { about, began: now, next: 0, wide, beneath: false });
+        let starts = self.recent_starts.entry(target.clone()).or_default();
+        let Some(slot) = starts.iter_mut().find(|at| at.is_none_or(|at| now.since(at) >= BURST_WINDOW)) else { return };
+        *slot = Some(now);
+        self.active.insert(
+            target,
+            ProbeBurst { trigger, started_at: now, next_round: 0, wide: is_wide, hypervisor_probed: false },
+        );
     }
 
-    /// A probe failed lately, and defib asks everything around its target.
-    pub(crate) fn wide(&self) -> bool {
+    /// Whether any wide burst is active.
+    pub(crate) fn has_wide(&self) -> bool {
         self.active.values().any(|burst| burst.wide)
     }
 
-    /// When the next look is due.
-    pub(crate) fn wake_at(&self) -> Option<Tick> {
-        self.active.values().filter_map(Burst::due).min()
+    /// Returns when the next round is due.
+    pub(crate) fn wake_at(&self) -> Option<MonotonicTime> {
+        self.active.values().filter_map(ProbeBurst::next_due).min()
     }
 
-    /// Asks the nodes that showed an expired certificate. Somebody is renewing it, and the regular probe is hourly.
-    pub(crate) fn ask_renewed(&mut self, world: &World, now: Now) -> Vec<(Target, ProbeKind)> {
+    /// Returns the certificate probes due for nodes with an expired certificate. A renewal is likely in progress, and
+    /// the regular probe is hourly.
+    pub(crate) fn due_renewal_probes(
+        &mut self,
+        store: &ObservationStore,
+        now: ClockReading,
+    ) -> Vec<(ProbeTarget, ProbeKind)> {
         let mut due = Vec::new();
-        for seen in world.nodes.values().filter_map(|kinds| kinds.get(&ProbeKind::Certificates)) {
-            let asked = self.asked_renewed.get(&seen.target).copied();
-            let expired = match &seen.seen {
-                Seen::Healthy(Facts::Certificates(all)) => all.iter().any(|one| one.not_after <= now.wall),
-                // Its servers may just be restarting with the new one.
-                _ => asked.is_some_and(|at| at <= seen.sent && seen.sent.since(at) < RENEWED_WITHIN),
+        for observation in store.nodes.values().filter_map(|kinds| kinds.get(&ProbeKind::Certificates)) {
+            let last_checked = self.renewal_checked_at.get(&observation.target).copied();
+            let expired = match &observation.outcome {
+                ProbeOutcome::Healthy(ProbeData::Certificates(certificates)) => {
+                    certificates.iter().any(|certificate| certificate.not_after <= now.wall)
+                }
+                // The node's servers may be restarting with the new certificate.
+                _ => last_checked.is_some_and(|at| {
+                    at <= observation.sent_at && observation.sent_at.since(at) < RENEWAL_CHECK_INTERVAL
+                }),
             };
-            if expired && now.mono.since(seen.sent.max(asked.unwrap_or(seen.sent))) >= RENEWED_WITHIN {
-                self.asked_renewed.insert(seen.target.clone(), now.mono);
-                due.push((seen.target.clone(), seen.kind));
+            if expired
+                && now.mono.since(observation.sent_at.max(last_checked.unwrap_or(observation.sent_at)))
+                    >= RENEWAL_CHECK_INTERVAL
+            {
+                self.renewal_checked_at.insert(observation.target.clone(), now.mono);
+                due.push((observation.target.clone(), observation.kind));
             }
         }
         due
     }
 
-    /// The probes that are due.
-    pub(crate) fn ask(
+    /// Returns the probes that are due.
+    pub(crate) fn due_probes(
         &mut self,
         cluster: &ClusterId,
-        world: &World,
+        store: &ObservationStore,
         settings: &ClusterSettings,
-        allowance: &mut Allowance,
-        now: Tick,
-    ) -> Vec<(Target, ProbeKind)> {
-        let mut wishes = std::collections::BTreeSet::new();
+        rate_limiter: &mut ProbeRateLimiter,
+        now: MonotonicTime,
+    ) -> Vec<(ProbeTarget, ProbeKind)> {
+        let mut requests = std::collections::BTreeSet::new();
         for (target, burst) in &mut self.active {
-            if burst.due().is_none_or(|due| due > now) {
+            if burst.next_due().is_none_or(|due| due > now) {
                 continue;
             }
-            while burst.due().is_some_and(|due| due <= now) {
-                burst.next += 1;
+            while burst.next_due().is_some_and(|due| due <= now) {
+                burst.next_round += 1;
             }
-            match (burst.wide, burst.about) {
-                (false, Some(kind)) => drop(wishes.insert((target.clone(), kind))),
+            match (burst.wide, burst.trigger) {
+                (false, Some(kind)) => drop(requests.insert((target.clone(), kind))),
                 _ => {
-                    if target.node().is_some() && !std::mem::replace(&mut burst.beneath, true) {
-                        wishes.extend(ProbeKind::needing(Needs::Hypervisor).map(|kind| (target.clone(), kind)));
-                        if self.asked_why.get(target).is_none_or(|at| now.since(*at) >= WITHIN) {
-                            self.asked_why.insert(target.clone(), now);
-                            let worth = |kind: &ProbeKind| answers_anew(world, target, *kind, now);
-                            wishes.extend(CAUSE_KINDS.into_iter().filter(worth).map(|kind| (target.clone(), kind)));
+                    if target.node().is_some() && !std::mem::replace(&mut burst.hypervisor_probed, true) {
+                        requests.extend(
+                            ProbeKind::requiring(ProbeRequirement::Hypervisor).map(|kind| (target.clone(), kind)),
+                        );
+                        if self.diagnosed_at.get(target).is_none_or(|at| now.since(*at) >= BURST_WINDOW) {
+                            self.diagnosed_at.insert(target.clone(), now);
+                            let is_due = |kind: &ProbeKind| should_repeat(store, target, *kind, now);
+                            requests.extend(
+                                DIAGNOSTIC_PROBES.into_iter().filter(is_due).map(|kind| (target.clone(), kind)),
+                            );
                         }
                     }
-                    wishes.extend(around(cluster, settings).filter(|(other, kind)| {
-                        let known = world.latest(other, *kind);
-                        let old = known.is_none_or(|known| now.since(known.sent) > OLD);
+                    requests.extend(related_probes(cluster, settings).filter(|(related, kind)| {
+                        let latest = store.latest(related, *kind);
+                        let is_old = latest.is_none_or(|latest| now.since(latest.sent_at) > REPROBE_AGE);
                         // Talos knows whether a process is gone only a moment after its port refuses.
-                        let word = *kind == ProbeKind::TalosServices;
-                        let told = known.is_some_and(|known| well(&known.seen) && known.sent >= burst.began);
-                        old || other == target && (word || !told)
+                        let is_services_probe = *kind == ProbeKind::TalosServices;
+                        let succeeded_since = latest
+                            .is_some_and(|latest| is_success(&latest.outcome) && latest.sent_at >= burst.started_at);
+                        is_old || related == target && (is_services_probe || !succeeded_since)
                     }));
                 }
             }
         }
-        self.active.retain(|_, burst| burst.due().is_some());
-        let asked = |(_, kind): &(Target, ProbeKind)| settings.sources.contains(kind);
-        wishes.into_iter().filter(asked).take_while(|_| allowance.take(now)).collect()
+        self.active.retain(|_, burst| burst.next_due().is_some());
+        let is_configured = |(_, kind): &(ProbeTarget, ProbeKind)| settings.enabled_probes.contains(kind);
+        requests.into_iter().filter(is_configured).take_while(|_| rate_limiter.try_acquire(now)).collect()
     }
 }
 
-impl Burst {
-    fn due(&self) -> Option<Tick> {
-        AT.get(self.next).map(|after| self.began + *after)
+impl ProbeBurst {
+    fn next_due(&self) -> Option<MonotonicTime> {
+        ROUND_OFFSETS.get(self.next_round).map(|after| self.started_at + *after)
     }
 }
 
-/// Every probe of the cluster that a burst may ask.
-fn around<'a>(
+/// Returns every probe of the cluster that a burst may send.
+fn related_probes<'a>(
     cluster: &'a ClusterId,
     settings: &'a ClusterSettings,
-) -> impl Iterator<Item = (Target, ProbeKind)> + use<'a> {
-    let node = |node: &String| Target::Node(cluster.clone(), node.clone());
-    let nodes = settings.nodes.iter().map(node).flat_map(|node| NODE_KINDS.map(|kind| (node.clone(), kind)));
-    nodes.chain(std::iter::once((Target::Vip(cluster.clone()), ProbeKind::Vip)))
+) -> impl Iterator<Item = (ProbeTarget, ProbeKind)> + use<'a> {
+    let node = |node: &String| ProbeTarget::Node(cluster.clone(), node.clone());
+    let nodes = settings.nodes.iter().map(node).flat_map(|node| LIVENESS_PROBES.map(|kind| (node.clone(), kind)));
+    nodes.chain(std::iter::once((ProbeTarget::Vip(cluster.clone()), ProbeKind::Vip)))
 }
 
-/// The probe answered last time, and not a moment ago. One that failed gets no second question.
-fn answers_anew(world: &World, target: &Target, kind: ProbeKind, now: Tick) -> bool {
-    world.latest(target, kind).is_some_and(|known| well(&known.seen) && now.since(known.sent) > OLD)
+/// Whether the probe last succeeded more than [`REPROBE_AGE`] ago. A failed probe is not repeated.
+fn should_repeat(store: &ObservationStore, target: &ProbeTarget, kind: ProbeKind, now: MonotonicTime) -> bool {
+    store
+        .latest(target, kind)
+        .is_some_and(|latest| is_success(&latest.outcome) && now.since(latest.sent_at) > REPROBE_AGE)
 }
 
-fn worth(kind: ProbeKind) -> bool {
-    kind == ProbeKind::Vip || NODE_KINDS.contains(&kind)
+fn is_liveness_probe(kind: ProbeKind) -> bool {
+    kind == ProbeKind::Vip || LIVENESS_PROBES.contains(&kind)
 }
 
-/// It answered, with facts or by refusing defib.
-fn well(seen: &Seen) -> bool {
-    matches!(seen, Seen::Healthy(_) | Seen::Unknown(Why::Unauthorized(_)))
+/// Whether the target responded, with facts or by rejecting defib's credentials.
+fn is_success(outcome: &ProbeOutcome) -> bool {
+    matches!(outcome, ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownCause::Unauthorized(_)))
 }
 
-/// It failed. A server that has too many requests has not failed, and needs no more of them.
-fn bad(seen: &Seen) -> bool {
-    matches!(seen, Seen::Unhealthy(failure) if !matches!(failure, Failure::Status { code: 429, .. }))
+/// Whether the probe failed. A 429 is not a failure, and must not cause more requests.
+fn is_failure(outcome: &ProbeOutcome) -> bool {
+    matches!(outcome, ProbeOutcome::Unhealthy(failure) if !matches!(failure, ProbeFailure::Status { code: 429, .. }))
 }
 
-/// How many probes the bursts of all clusters may still ask for: a bucket of [`PROBES_MAX`] that fills within a second.
+/// A token bucket shared by the bursts of all clusters. Holds [`MAX_PROBES_PER_SEC`] probes and refills within a
+/// second.
 #[derive(Debug, Default)]
-pub(crate) struct Allowance {
-    /// What is missing in it, in thousandths of a probe.
+pub(crate) struct ProbeRateLimiter {
+    /// The tokens missing from the bucket, in thousandths of a probe.
     spent: u64,
-    counted: Tick,
+    updated_at: MonotonicTime,
 }
 
-impl Allowance {
-    /// Takes one probe from the allowance, if there is room. Takes none if the same was asked a moment ago, at `known`.
-    pub(crate) fn grants(&mut self, known: Option<Tick>, now: Tick) -> bool {
-        known.is_none_or(|known| now.since(known) > OLD) && self.take(now)
+impl ProbeRateLimiter {
+    /// Takes a token if one is available, unless the same probe was sent very recently, at `last_sent`.
+    pub(crate) fn try_acquire_if_stale(&mut self, last_sent: Option<MonotonicTime>, now: MonotonicTime) -> bool {
+        last_sent.is_none_or(|last_sent| now.since(last_sent) > REPROBE_AGE) && self.try_acquire(now)
     }
 
-    fn take(&mut self, now: Tick) -> bool {
-        let passed = u64::try_from(now.since(self.counted).as_millis()).unwrap_or(u64::MAX);
-        self.spent = self.spent.saturating_sub(passed.saturating_mul(PROBES_MAX));
-        self.counted = self.counted.max(now);
-        let room = self.spent + 1_000 <= PROBES_MAX * 1_000;
-        if room {
+    fn try_acquire(&mut self, now: MonotonicTime) -> bool {
+        let elapsed_ms = u64::try_from(now.since(self.updated_at).as_millis()).unwrap_or(u64::MAX);
+        self.spent = self.spent.saturating_sub(elapsed_ms.saturating_mul(MAX_PROBES_PER_SEC));
+        self.updated_at = self.updated_at.max(now);
+        let available = self.spent + 1_000 <= MAX_PROBES_PER_SEC * 1_000;
+        if available {
             self.spent += 1_000;
         }
-        room
+        available
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::{Facts, Path};
+    use crate::observation::{ProbeData, ProbePath};
 
     fn cluster() -> ClusterId {
         "home".to_owned()
@@ -274,125 +306,135 @@ mod tests {
     fn settings() -> ClusterSettings {
         ClusterSettings {
             nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
-            sources: [ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::TalosServices, ProbeKind::Vip].into(),
+            enabled_probes: [ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::TalosServices, ProbeKind::Vip]
+                .into(),
             ..ClusterSettings::default()
         }
     }
 
-    fn node(name: &str) -> Target {
-        Target::Node(cluster(), name.to_owned())
+    fn node(name: &str) -> ProbeTarget {
+        ProbeTarget::Node(cluster(), name.to_owned())
     }
 
-    fn saw(target: Target, kind: ProbeKind, sent: u64, seen: Seen) -> Observation {
-        Observation { target, path: Path::Direct, kind, sent: Tick(sent), at: Tick(sent), seen }
+    fn observation_at(target: ProbeTarget, kind: ProbeKind, sent: u64, outcome: ProbeOutcome) -> Observation {
+        Observation {
+            target,
+            path: ProbePath::Direct,
+            kind,
+            sent_at: MonotonicTime(sent),
+            finished_at: MonotonicTime(sent),
+            outcome,
+        }
     }
 
-    fn healthy() -> Seen {
-        Seen::Healthy(Facts::Canary)
+    fn healthy() -> ProbeOutcome {
+        ProbeOutcome::Healthy(ProbeData::Canary)
     }
 
-    fn refused() -> Seen {
-        Seen::Unhealthy(Failure::Refused)
+    fn refused() -> ProbeOutcome {
+        ProbeOutcome::Unhealthy(ProbeFailure::Refused)
     }
 
-    struct Table {
-        bursts: Bursts,
-        world: World,
-        allowance: Allowance,
+    struct BurstFixture {
+        bursts: BurstScheduler,
+        store: ObservationStore,
+        rate_limiter: ProbeRateLimiter,
     }
 
-    impl Table {
-        /// Every probe had a good answer at tick 0.
-        fn new() -> Table {
-            let mut world = World::default();
-            for (target, kind) in around(&cluster(), &settings()) {
-                world.fold(saw(target, kind, 0, healthy()));
+    impl BurstFixture {
+        /// Creates a fixture in which every probe succeeded at tick 0.
+        fn new() -> BurstFixture {
+            let mut store = ObservationStore::default();
+            for (target, kind) in related_probes(&cluster(), &settings()) {
+                store.observe(observation_at(target, kind, 0, healthy()));
             }
-            Table { bursts: Bursts::default(), world, allowance: Allowance::default() }
+            BurstFixture { bursts: BurstScheduler::default(), store, rate_limiter: ProbeRateLimiter::default() }
         }
 
-        fn sees(&mut self, target: &Target, kind: ProbeKind, at: u64, seen: Seen) {
-            let observation = saw(target.clone(), kind, at, seen);
-            self.bursts.seen(&observation, self.world.latest(target, kind), Tick(at));
-            self.world.fold(observation);
+        fn observe(&mut self, target: &ProbeTarget, kind: ProbeKind, at: u64, outcome: ProbeOutcome) {
+            let observation = observation_at(target.clone(), kind, at, outcome);
+            self.bursts.on_observation(&observation, self.store.latest(target, kind), MonotonicTime(at));
+            self.store.observe(observation);
         }
 
-        fn asks(&mut self, at: u64) -> Vec<(Target, ProbeKind)> {
-            self.bursts.ask(&cluster(), &self.world, &settings(), &mut self.allowance, Tick(at))
+        fn due_probes(&mut self, at: u64) -> Vec<(ProbeTarget, ProbeKind)> {
+            self.bursts.due_probes(&cluster(), &self.store, &settings(), &mut self.rate_limiter, MonotonicTime(at))
         }
     }
 
     #[test]
-    fn a_suspicion_that_is_contradicted_costs_one_probe() {
-        let mut table = Table::new();
-        table.bursts.suspected(node("cp1"), ProbeKind::EtcdStatus, Tick(9_000));
-        assert_eq!(table.asks(9_000), [(node("cp1"), ProbeKind::EtcdStatus)]);
-        assert_eq!(table.bursts.wake_at(), Some(Tick(9_050)));
-        table.sees(&node("cp1"), ProbeKind::EtcdStatus, 9_001, healthy());
-        assert_eq!(table.bursts.wake_at(), None);
+    fn refuted_suspicion_costs_one_probe() {
+        let mut fixture = BurstFixture::new();
+        fixture.bursts.on_suspicion(node("cp1"), ProbeKind::EtcdStatus, MonotonicTime(9_000));
+        assert_eq!(fixture.due_probes(9_000), [(node("cp1"), ProbeKind::EtcdStatus)]);
+        assert_eq!(fixture.bursts.wake_at(), Some(MonotonicTime(9_050)));
+        fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 9_001, healthy());
+        assert_eq!(fixture.bursts.wake_at(), None);
     }
 
     #[test]
-    fn one_that_comes_true_looks_around_at_once_and_confirms() {
-        let mut table = Table::new();
-        table.bursts.suspected(node("cp1"), ProbeKind::EtcdStatus, Tick(9_000));
-        table.asks(9_000);
-        table.sees(&node("cp1"), ProbeKind::EtcdStatus, 9_001, refused());
-        let asked = table.asks(9_002);
-        assert_eq!(asked.len(), 10, "three kinds of three nodes, and the address: {asked:?}");
-        for (target, kind) in asked {
-            let seen = if target == node("cp1") && kind == ProbeKind::EtcdStatus { refused() } else { healthy() };
-            table.sees(&target, kind, 9_003, seen);
+    fn confirmed_suspicion_widens_the_burst_immediately() {
+        let mut fixture = BurstFixture::new();
+        fixture.bursts.on_suspicion(node("cp1"), ProbeKind::EtcdStatus, MonotonicTime(9_000));
+        fixture.due_probes(9_000);
+        fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 9_001, refused());
+        let probes = fixture.due_probes(9_002);
+        assert_eq!(probes.len(), 10, "three kinds of three nodes, and the address: {probes:?}");
+        for (target, kind) in probes {
+            let outcome = if target == node("cp1") && kind == ProbeKind::EtcdStatus { refused() } else { healthy() };
+            fixture.observe(&target, kind, 9_003, outcome);
         }
-        let later: Vec<_> = [9_050, 9_100, 9_200, 9_400].into_iter().map(|at| (at, table.asks(at))).collect();
-        for (at, asked) in later {
+        let later: Vec<_> = [9_050, 9_100, 9_200, 9_400].into_iter().map(|at| (at, fixture.due_probes(at))).collect();
+        for (at, probes) in later {
             let again = [ProbeKind::TalosServices, ProbeKind::EtcdStatus].map(|kind| (node("cp1"), kind));
-            assert_eq!(asked, again, "only what is bad, and its machine's word for it, is asked again at {at}");
+            assert_eq!(probes, again, "only what is bad, and its machine's word for it, is asked again at {at}");
         }
-        assert_eq!(table.bursts.wake_at(), None);
-        table.sees(&node("cp1"), ProbeKind::EtcdStatus, 10_000, refused());
-        assert_eq!(table.bursts.wake_at(), None, "an outage that lasts is no change");
+        assert_eq!(fixture.bursts.wake_at(), None);
+        fixture.observe(&node("cp1"), ProbeKind::EtcdStatus, 10_000, refused());
+        assert_eq!(fixture.bursts.wake_at(), None, "an outage that lasts is no change");
     }
 
     #[test]
-    fn a_flapping_target_gets_a_few_bursts_and_then_its_cadence() {
-        let mut table = Table::new();
+    fn flapping_target_gets_a_limited_number_of_bursts() {
+        let mut fixture = BurstFixture::new();
         let mut begun = 0;
         for turn in 1..=20_u64 {
-            table.sees(&node("cp1"), ProbeKind::Apiserver, turn * 400, refused());
-            begun += usize::from(table.bursts.wake_at().is_some());
-            table.sees(&node("cp1"), ProbeKind::Apiserver, turn * 400 + 1, healthy());
+            fixture.observe(&node("cp1"), ProbeKind::Apiserver, turn * 400, refused());
+            begun += usize::from(fixture.bursts.wake_at().is_some());
+            fixture.observe(&node("cp1"), ProbeKind::Apiserver, turn * 400 + 1, healthy());
         }
-        assert_eq!(begun, BURSTS_MAX);
-        table.bursts.suspected(node("cp1"), ProbeKind::Apiserver, Tick(30_000));
-        assert_eq!(table.asks(30_000).len(), 1);
+        assert_eq!(begun, MAX_BURSTS);
+        fixture.bursts.on_suspicion(node("cp1"), ProbeKind::Apiserver, MonotonicTime(30_000));
+        assert_eq!(fixture.due_probes(30_000).len(), 1);
     }
 
     #[test]
-    fn too_many_requests_are_not_answered_with_more() {
-        let mut table = Table::new();
-        let busy = Seen::Unhealthy(Failure::Status { code: 429, detail: String::new() });
-        table.sees(&node("cp1"), ProbeKind::Apiserver, 5_000, busy);
-        table.sees(&Target::Canary("x".to_owned()), ProbeKind::Canary, 5_000, refused());
-        assert_eq!(table.bursts.wake_at(), None);
+    fn status_429_starts_no_burst() {
+        let mut fixture = BurstFixture::new();
+        let busy = ProbeOutcome::Unhealthy(ProbeFailure::Status { code: 429, detail: String::new() });
+        fixture.observe(&node("cp1"), ProbeKind::Apiserver, 5_000, busy);
+        fixture.observe(&ProbeTarget::NetworkCheck("x".to_owned()), ProbeKind::Canary, 5_000, refused());
+        assert_eq!(fixture.bursts.wake_at(), None);
     }
 
     #[test]
-    fn a_verdict_that_rests_on_answers_is_looked_at_to_the_end() {
-        let mut table = Table::new();
-        table.bursts.raised(Target::Vip(cluster()), Tick(9_000));
-        assert_eq!(table.asks(9_000).len(), 10);
-        table.sees(&Target::Vip(cluster()), ProbeKind::Vip, 9_001, healthy());
-        assert_eq!(table.bursts.wake_at(), Some(Tick(9_050)));
+    fn burst_raised_by_a_rule_runs_all_rounds() {
+        let mut fixture = BurstFixture::new();
+        fixture.bursts.on_rule_raised(ProbeTarget::Vip(cluster()), MonotonicTime(9_000));
+        assert_eq!(fixture.due_probes(9_000).len(), 10);
+        fixture.observe(&ProbeTarget::Vip(cluster()), ProbeKind::Vip, 9_001, healthy());
+        assert_eq!(fixture.bursts.wake_at(), Some(MonotonicTime(9_050)));
     }
 
     #[test]
-    fn all_bursts_together_are_bounded_and_the_bound_fills_again() {
-        let mut allowance = Allowance::default();
-        let granted = |allowance: &mut Allowance, at| (0..1_000).filter(|_| allowance.take(Tick(at))).count() as u64;
-        assert_eq!(granted(&mut allowance, 50_000), PROBES_MAX);
-        assert_eq!(granted(&mut allowance, 50_000), 0);
-        assert_eq!(granted(&mut allowance, 50_500), PROBES_MAX / 2);
-        assert_eq!(granted(&mut allowance, 90_000), PROBES_MAX);
+    fn rate_limiter_caps_probes_and_refills() {
+        let mut rate_limiter = ProbeRateLimiter::default();
+        let granted = |rate_limiter: &mut ProbeRateLimiter, at| {
+            (0..1_000).filter(|_| rate_limiter.try_acquire(MonotonicTime(at))).count() as u64
+        };
+        assert_eq!(granted(&mut rate_limiter, 50_000), MAX_PROBES_PER_SEC);
+        assert_eq!(granted(&mut rate_limiter, 50_000), 0);
+        assert_eq!(granted(&mut rate_limiter, 50_500), MAX_PROBES_PER_SEC / 2);
+        assert_eq!(granted(&mut rate_limiter, 90_000), MAX_PROBES_PER_SEC);
     }
 }

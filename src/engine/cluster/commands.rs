@@ -1,165 +1,180 @@
-//! Operators' commands for one cluster: the pauses and acknowledgements in force, and the answers that are not sent
-//! yet.
+//! Operator commands for one cluster: the active pauses and acknowledgements, and the replies not yet sent.
 //!
-//! A command takes effect at the poll that takes it, before anything is judged. Its answer is sent when the batch that
-//! records it is durable. Left out: reading the pause file (the program does that), and who may give commands.
+//! A command takes effect at the next poll, before anything is evaluated. Its reply is sent once the batch that records
+//! it is durable. This module neither reads the pause file (the binary does) nor authorizes commands.
 
-use super::breaker::Breaker;
-use super::escalation::Escalations;
-use super::run::Run;
-use super::{Cluster, Poll, Seed};
+use super::breaker::CircuitBreaker;
+use super::escalation::EscalationTracker;
+use super::run::ActiveRun;
+use super::{ClusterEngine, ClusterSeed, PollContext};
 use crate::action::ActionClass;
-use crate::command::{Ask, Command, Person, Preview, Recover, Reply, WORDS_MAX};
-use crate::event::Ready;
-use crate::hold::Lift;
-use crate::ledger::Kept;
-use crate::maintenance::InForce;
+use crate::blocker::UnblockCondition;
+use crate::command::{
+    CommandReply, MAX_TEXT_BYTES, OperatorAction, OperatorCommand, OperatorRequest, RecoveryPreview, RecoveryRequest,
+};
+use crate::event::PollOutput;
+use crate::ledger::TimestampedRow;
+use crate::maintenance::ActiveWindows;
 use crate::observation::NodeName;
-use crate::pause::{PAUSE_MAX, Pause, PauseKind};
-use crate::record::{Order, Record};
-use crate::time::{Human, Now, Tick};
+use crate::pause::{ClusterPause, MAX_PAUSE, PauseKind};
+use crate::record::{JournalRecord, RecordedCommand};
+use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
-/// At most this many commands wait for one poll. One more is refused.
-const ASKED_MAX: usize = 64;
+/// The maximum number of commands queued for one poll. Further commands are rejected.
+const MAX_QUEUED_COMMANDS: usize = 64;
 
-/// The name of who paused, if the pause file did.
-const PAUSE_FILE: &str = "the pause file";
+/// The author shown for a pause caused by the pause file.
+const PAUSE_FILE_AUTHOR: &str = "the pause file";
 
-/// Operators' commands, and what of them is in force.
+/// Queued operator commands, pending replies and the active pauses.
 #[derive(Default)]
-pub(super) struct Desk {
-    /// Commands that no poll has taken yet.
-    asked: Vec<Command>,
-    /// Answers that wait until a batch is durable: the number of the batch, the number of the command, the answer.
-    waiting: Vec<(u64, u64, Reply)>,
-    /// Answers that may be sent.
-    replies: Vec<(u64, Reply)>,
-    paused: Option<Paused>,
-    /// What the pause file says, and since when it is there.
-    file: Option<(Pause, Tick)>,
-    /// The maintenance windows in force.
-    windows: InForce,
+pub(super) struct CommandQueue {
+    /// Commands waiting for the next poll.
+    queued: Vec<OperatorCommand>,
+    /// Replies that wait for a batch to become durable, as (batch ID, command ID, reply).
+    deferred_replies: Vec<(u64, u64, CommandReply)>,
+    /// Replies that are ready to send.
+    replies: Vec<(u64, CommandReply)>,
+    paused: Option<CommandPause>,
+    /// The pause from the pause file, and when the file was first seen.
+    file_pause: Option<(ClusterPause, MonotonicTime)>,
+    /// The active maintenance windows.
+    windows: ActiveWindows,
 }
 
-/// A pause by command.
-pub(super) struct Paused {
-    pub(super) pause: Pause,
-    /// By the monotonic clock, which nobody can set.
-    pub(super) ends: Tick,
-    /// When it began, or when this process did, if that was later.
-    pub(super) taken: Tick,
+/// A pause requested by a command.
+pub(super) struct CommandPause {
+    pub(super) pause: ClusterPause,
+    /// Uses the monotonic clock, which cannot be adjusted.
+    pub(super) ends_at: MonotonicTime,
+    /// When the pause began, or when this process started if that was later.
+    pub(super) applied_at: MonotonicTime,
 }
 
-impl Desk {
-    /// Starts with the pause that an earlier process left in force.
-    pub(super) fn open(kept: Option<&Kept<Pause>>, now: Now) -> Desk {
-        let paused = kept.and_then(|kept| {
-            let until = kept.what.until?;
-            let whole = until.since(kept.what.since).min(PAUSE_MAX);
-            let left = whole.saturating_sub(kept.age.unwrap_or_else(|| now.wall.since(kept.at)));
-            let ends = now.mono + left;
-            (!left.is_zero()).then(|| Paused { pause: kept.what.clone(), ends, taken: now.mono })
+impl CommandQueue {
+    /// Creates a queue with the pause that an earlier process left active.
+    pub(super) fn restored(saved: Option<&TimestampedRow<ClusterPause>>, now: ClockReading) -> CommandQueue {
+        let paused = saved.and_then(|saved| {
+            let until = saved.value.until?;
+            let total = until.since(saved.value.since).min(MAX_PAUSE);
+            let remaining = total.saturating_sub(saved.age.unwrap_or_else(|| now.wall.since(saved.at)));
+            let ends = now.mono + remaining;
+            (!remaining.is_zero()).then(|| CommandPause {
+                pause: saved.value.clone(),
+                ends_at: ends,
+                applied_at: now.mono,
+            })
         });
-        Desk { paused, ..Desk::default() }
+        CommandQueue { paused, ..CommandQueue::default() }
     }
 
-    /// Takes a command in.
-    pub(super) fn ask(&mut self, command: Command) {
-        if self.asked.len() < ASKED_MAX {
-            self.asked.push(command);
+    pub(super) fn enqueue(&mut self, command: OperatorCommand) {
+        if self.queued.len() < MAX_QUEUED_COMMANDS {
+            self.queued.push(command);
         } else {
-            self.replies.push((command.id, Reply::Refused(format!("{ASKED_MAX} commands wait already"))));
+            self.replies
+                .push((command.id, CommandReply::Refused(format!("{MAX_QUEUED_COMMANDS} commands wait already"))));
         }
     }
 
-    /// The pauses in force that came after this time (none: all of them), each with what would end it.
-    pub(super) fn pauses_since(&self, since: Option<Tick>) -> impl Iterator<Item = (&Pause, Lift)> {
-        let later = move |taken: Tick| since.is_none_or(|since| taken > since);
-        let by_command = self.paused.iter().filter(move |paused| later(paused.taken));
-        let by_command = by_command.map(|paused| (&paused.pause, Lift::At(paused.ends)));
-        let by_file = self.file.iter().filter(move |(_, taken)| later(*taken));
-        let windows = self.windows.iter().filter(move |(_, began, _)| later(*began));
-        let windows = windows.map(|(pause, _, lifts)| (pause, lifts));
-        by_command.chain(by_file.map(|(file, _)| (file, Lift::Person))).chain(windows)
+    /// Returns the active pauses applied after `since` (all if `None`), each with its unblock condition.
+    pub(super) fn pauses_since(
+        &self,
+        since: Option<MonotonicTime>,
+    ) -> impl Iterator<Item = (&ClusterPause, UnblockCondition)> {
+        let is_later = move |applied_at: MonotonicTime| since.is_none_or(|since| applied_at > since);
+        let by_command = self.paused.iter().filter(move |paused| is_later(paused.applied_at));
+        let by_command = by_command.map(|paused| (&paused.pause, UnblockCondition::At(paused.ends_at)));
+        let by_file = self.file_pause.iter().filter(move |(_, applied_at)| is_later(*applied_at));
+        let windows = self.windows.iter().filter(move |(_, began, _)| is_later(*began));
+        let windows = windows.map(|(pause, _, unblock_condition)| (pause, unblock_condition));
+        by_command.chain(by_file.map(|(file, _)| (file, UnblockCondition::OperatorChange))).chain(windows)
     }
 
-    /// Takes what the pause file says.
-    pub(super) fn heard_file(&mut self, reason: Option<String>, now: Now) {
-        let (since, taken) = self.file.take().map_or((now.wall, now.mono), |(file, taken)| (file.since, taken));
-        let (kind, by, holds) = (PauseKind::File, PAUSE_FILE.to_owned(), ActionClass::Harmless);
-        let pause = |reason: String| Pause { kind, by, reason: cut(&reason), since, until: None, holds };
-        self.file = reason.map(|reason| (pause(reason), taken));
+    /// Applies the content of the pause file.
+    pub(super) fn update_pause_file(&mut self, reason: Option<String>, now: ClockReading) {
+        let (since, applied_at) =
+            self.file_pause.take().map_or((now.wall, now.mono), |(file, applied_at)| (file.since, applied_at));
+        let (kind, by, blocks_from) = (PauseKind::File, PAUSE_FILE_AUTHOR.to_owned(), ActionClass::Harmless);
+        let pause =
+            |reason: String| ClusterPause { kind, by, reason: sanitize_text(&reason), since, until: None, blocks_from };
+        self.file_pause = reason.map(|reason| (pause(reason), applied_at));
     }
 
-    /// The journal answered a batch: the answers that waited for it may be sent.
-    pub(super) fn stored(&mut self, batch: u64, result: &Result<(), String>) {
-        let (due, waiting): (Vec<_>, Vec<_>) = self.waiting.drain(..).partition(|(number, ..)| *number <= batch);
-        self.waiting = waiting;
+    /// Releases the replies that waited for this batch.
+    pub(super) fn on_batch_stored(&mut self, batch: u64, result: &Result<(), String>) {
+        let (due, waiting): (Vec<_>, Vec<_>) =
+            self.deferred_replies.drain(..).partition(|(number, ..)| *number <= batch);
+        self.deferred_replies = waiting;
         self.replies.extend(due.into_iter().map(|(_, id, reply)| match result {
             Ok(()) => (id, reply),
-            Err(why) => (id, unwritten(&reply, &format!("the journal refused it: {why}"))),
+            Err(reason) => (id, unsaved_reply(&reply, &format!("the journal refused it: {reason}"))),
         }));
     }
 
-    /// The journal does not answer, so no answer waits for it any longer.
-    pub(super) fn give_up_waiting(&mut self) {
-        let waiting = std::mem::take(&mut self.waiting);
-        let told = |(_, id, reply)| (id, unwritten(&reply, "the journal does not answer"));
-        self.replies.extend(waiting.into_iter().map(told));
+    /// Fails all deferred replies because the journal does not respond.
+    pub(super) fn fail_deferred_replies(&mut self) {
+        let waiting = std::mem::take(&mut self.deferred_replies);
+        let fail = |(_, id, reply)| (id, unsaved_reply(&reply, "the journal does not answer"));
+        self.replies.extend(waiting.into_iter().map(fail));
     }
 }
 
-/// The answer to a command that could not be saved.
-fn unwritten(reply: &Reply, why: &str) -> Reply {
-    Reply::Refused(match reply {
-        Reply::Done(text) => format!("{text}, but not saved, because {why}. It ends when defib restarts"),
-        _ => format!("it could not be saved: {why}"),
+/// Builds the reply to a command that could not be saved.
+fn unsaved_reply(reply: &CommandReply, reason: &str) -> CommandReply {
+    CommandReply::Refused(match reply {
+        CommandReply::Done(text) => format!("{text}, but not saved, because {reason}. It ends when defib restarts"),
+        _ => format!("it could not be saved: {reason}"),
     })
 }
 
-impl Cluster {
-    /// Replaces the pause, the limits and the stops by those that it has inherited. No run is under way.
-    pub(crate) fn inherit(&mut self, seed: Seed) {
-        self.desk.paused = Desk::open(seed.pause.as_ref(), seed.now).paused;
-        self.past.ledger = seed.ledger;
-        if self.desk.file.is_some() {
-            self.past.ledger.paused();
+impl ClusterEngine {
+    /// Replaces the pause, ledger, breaker and escalations with inherited ones. No run may be in progress.
+    pub(crate) fn inherit(&mut self, seed: ClusterSeed) {
+        self.commands.paused = CommandQueue::restored(seed.pause.as_ref(), seed.now).paused;
+        self.history.ledger = seed.ledger;
+        if self.commands.file_pause.is_some() {
+            self.history.ledger.record_pause();
         }
-        self.past.breaker = Breaker::restored(seed.harm);
-        self.past.escalations = Escalations::restored(seed.left);
-        self.runs.last = self.runs.last.max(seed.last_run);
+        self.history.breaker = CircuitBreaker::restored(seed.harm);
+        self.history.escalations = EscalationTracker::restored(seed.unresolved);
+        self.runs.last_number = self.runs.last_number.max(seed.last_run);
         self.incidents.inherit(seed.last_incident, seed.incidents);
     }
 
-    /// Takes the commands since the last poll, and ends a pause whose time is over.
-    pub(super) fn take_orders(&mut self, poll: &mut Poll) -> Vec<Command> {
+    /// Applies the queued commands and ends an expired pause. Returns the preview, recover and approve commands for
+    /// later.
+    pub(super) fn apply_commands(&mut self, poll: &mut PollContext) -> Vec<OperatorCommand> {
         let now = poll.now;
-        self.desk.windows.judge(&self.settings.maintenance, now);
-        if self.desk.paused.as_ref().is_some_and(|paused| paused.ends <= now.mono) {
-            self.desk.paused = None;
+        self.commands.windows.update(&self.settings.maintenance_windows, now);
+        if self.commands.paused.as_ref().is_some_and(|paused| paused.ends_at <= now.mono) {
+            self.commands.paused = None;
         }
-        let mut later = Vec::new();
-        for command in std::mem::take(&mut self.desk.asked) {
-            let Command { id, by, ask } = command;
-            let by = cut(&by);
-            let answer = match ask {
-                Ask::Pause { reason, for_, cluster } => self.pause(&by, &reason, for_, cluster.is_none(), poll),
-                Ask::Resume { .. } => self.resume(),
-                Ask::Ack { playbook, node, .. } => self.ack(playbook, node, now),
-                ask @ (Ask::Preview(_) | Ask::Recover(_) | Ask::Approve { .. }) => {
-                    later.push(Command { id, by, ask });
+        let mut deferred = Vec::new();
+        for command in std::mem::take(&mut self.commands.queued) {
+            let OperatorCommand { id, by, kind: request } = command;
+            let by = sanitize_text(&by);
+            let result = match request {
+                OperatorAction::Pause { reason, for_, cluster } => {
+                    self.pause(&by, &reason, for_, cluster.is_none(), poll)
+                }
+                OperatorAction::Resume { .. } => self.resume(),
+                OperatorAction::Ack { playbook, node, .. } => self.ack(playbook, node, now),
+                request
+                @ (OperatorAction::Preview(_) | OperatorAction::Recover(_) | OperatorAction::Approve { .. }) => {
+                    deferred.push(OperatorCommand { id, by, kind: request });
                     continue;
                 }
             };
-            match answer {
+            match result {
                 Ok((order, text)) => {
-                    poll.batch.records.push(Record::Command { by, order });
-                    self.desk.waiting.push((poll.batch.id, id, Reply::Done(text)));
+                    poll.batch.records.push(JournalRecord::Command { operator: by, command: order });
+                    self.commands.deferred_replies.push((poll.batch.id, id, CommandReply::Done(text)));
                 }
-                Err(reply) => self.desk.replies.push((id, reply)),
+                Err(reply) => self.commands.replies.push((id, reply)),
             }
         }
-        later
+        deferred
     }
 
     fn pause(
@@ -167,165 +182,190 @@ impl Cluster {
         by: &str,
         reason: &str,
         for_: std::time::Duration,
-        all: bool,
-        poll: &Poll,
-    ) -> Result<(Order, String), Reply> {
+        all_clusters: bool,
+        poll: &PollContext,
+    ) -> Result<(RecordedCommand, String), CommandReply> {
         let now = poll.now;
-        let reason = cut(reason.trim());
+        let reason = sanitize_text(reason.trim());
         if reason.is_empty() {
-            return Err(Reply::Refused("a pause needs a reason".to_owned()));
+            return Err(CommandReply::Refused("a pause needs a reason".to_owned()));
         }
-        if for_.is_zero() || for_ > PAUSE_MAX {
-            return Err(Reply::Refused(format!("a pause lasts at most {}, not {}", Human(PAUSE_MAX), Human(for_))));
+        if for_.is_zero() || for_ > MAX_PAUSE {
+            return Err(CommandReply::Refused(format!(
+                "a pause lasts at most {}, not {}",
+                HumanDuration(MAX_PAUSE),
+                HumanDuration(for_)
+            )));
         }
-        // Somebody paused for longer, and relies on that.
-        if let Some(paused) = self.desk.paused.as_ref().filter(|paused| paused.ends > now.mono + for_) {
-            let (by, left) = (&paused.pause.by, Human(paused.ends.since(now.mono)));
-            let text = format!("{by} paused {} already, for {left} more: {}", self.id, paused.pause.reason);
-            return Err(Reply::Refused(format!("{text}; resume first where that is to end sooner")));
+        // Do not shorten a longer pause that someone relies on.
+        if let Some(paused) = self.commands.paused.as_ref().filter(|paused| paused.ends_at > now.mono + for_) {
+            let (by, remaining) = (&paused.pause.by, HumanDuration(paused.ends_at.since(now.mono)));
+            let text = format!("{by} paused {} already, for {remaining} more: {}", self.id, paused.pause.reason);
+            return Err(CommandReply::Refused(format!("{text}; resume first where that is to end sooner")));
         }
-        let until = poll.batch.at.after(for_);
-        let pause = Pause {
+        let until = poll.batch.timestamp.after(for_);
+        let pause = ClusterPause {
             kind: PauseKind::Command,
             by: by.to_owned(),
             reason: reason.clone(),
-            since: poll.batch.at,
+            since: poll.batch.timestamp,
             until: Some(until),
-            holds: ActionClass::Harmless,
+            blocks_from: ActionClass::Harmless,
         };
-        self.desk.paused = Some(Paused { pause, ends: now.mono + for_, taken: now.mono });
-        self.past.ledger.paused();
-        let text = format!("{} is paused for {}: nothing is started by itself", self.id, Human(for_));
-        Ok((Order::Pause { reason, until, all }, text))
+        self.commands.paused = Some(CommandPause { pause, ends_at: now.mono + for_, applied_at: now.mono });
+        self.history.ledger.record_pause();
+        let text = format!("{} is paused for {}: nothing is started by itself", self.id, HumanDuration(for_));
+        Ok((RecordedCommand::Pause { reason, until, all_clusters }, text))
     }
 
-    fn resume(&mut self) -> Result<(Order, String), Reply> {
-        if self.desk.paused.take().is_none() {
-            return Err(Reply::Nothing(match &self.desk.file {
+    fn resume(&mut self) -> Result<(RecordedCommand, String), CommandReply> {
+        if self.commands.paused.take().is_none() {
+            return Err(CommandReply::NothingToDo(match &self.commands.file_pause {
                 Some((file, _)) => format!("{} is paused by {}, and until that is gone", self.id, file.by),
-                None if self.desk.windows.iter().next().is_some() => {
+                None if self.commands.windows.iter().next().is_some() => {
                     format!("{} is paused by a maintenance window of the configuration alone", self.id)
                 }
                 None => format!("{} is not paused", self.id),
             }));
         }
         Ok((
-            Order::Resume,
-            match &self.desk.file {
+            RecordedCommand::Resume,
+            match &self.commands.file_pause {
                 Some((file, _)) => format!("the pause of {} by command is over; {} still pauses it", self.id, file.by),
                 None => format!("{} is no longer paused", self.id),
             },
         ))
     }
 
-    fn ack(&mut self, playbook: String, node: NodeName, now: Now) -> Result<(Order, String), Reply> {
-        let known = self.policy.playbooks.iter().find(|one| one.name == playbook);
-        let climbed = known.is_some_and(|one| self.past.escalations.acknowledge(one, &node));
-        let harmed = self.past.breaker.acknowledge(&playbook, &node);
-        // An empty node name also finds runs on this node, because these are what the operator acknowledges.
-        let cured_nothing = self.past.ledger.cured_nothing(&self.id, &NodeName::new(), &playbook, None, now);
-        let waits = cured_nothing.is_some_and(|(run, _)| run.node == node);
-        if !self.past.ledger.is_exhausted(&self.id, &node, &playbook, now) && !climbed && !harmed && !waits {
-            return Err(Reply::Nothing(format!("{playbook} is not exhausted on {node}")));
+    fn ack(
+        &mut self,
+        playbook: String,
+        node: NodeName,
+        now: ClockReading,
+    ) -> Result<(RecordedCommand, String), CommandReply> {
+        let definition = self.policy.playbooks.iter().find(|candidate| candidate.name == playbook);
+        let had_escalated = definition.is_some_and(|candidate| self.history.escalations.acknowledge(candidate, &node));
+        let had_harm = self.history.breaker.acknowledge(&playbook, &node);
+        // An empty node name also matches runs on this node, which are what the operator acknowledges.
+        let ineffective = self.history.ledger.ineffective_run_backoff(&self.id, &NodeName::new(), &playbook, None, now);
+        let needs_ack = ineffective.is_some_and(|(run, _)| run.node == node);
+        if !self.history.ledger.is_exhausted(&self.id, &node, &playbook, now)
+            && !had_escalated
+            && !had_harm
+            && !needs_ack
+        {
+            return Err(CommandReply::NothingToDo(format!("{playbook} is not exhausted on {node}")));
         }
-        self.past.ledger.acknowledge(playbook.clone(), node.clone(), now);
-        let text = match harmed {
+        self.history.ledger.acknowledge(playbook.clone(), node.clone(), now);
+        let text = match had_harm {
             true => format!("defib may act in {} again", self.id),
             false => format!("{playbook} may run on {node} again"),
         };
-        Ok((Order::Ack { playbook, node }, text))
+        Ok((RecordedCommand::Ack { playbook, node }, text))
     }
 
-    /// Takes the commands that ask for a recovery, or for a preview of one.
-    pub(super) fn take_wishes(&mut self, wishes: Vec<Command>, poll: &mut Poll) {
-        for Command { id, by, ask } in wishes {
-            let (wish, act) = match ask {
-                Ask::Preview(wish) => (wish, false),
-                Ask::Recover(wish) => (wish, true),
-                Ask::Approve { run, .. } => {
+    /// Handles the preview, recover and approve commands.
+    pub(super) fn handle_recovery_commands(&mut self, commands: Vec<OperatorCommand>, poll: &mut PollContext) {
+        for OperatorCommand { id, by, kind } in commands {
+            let (request, execute) = match kind {
+                OperatorAction::Preview(request) => (request, false),
+                OperatorAction::Recover(request) => (request, true),
+                OperatorAction::Approve { run, .. } => {
                     let reply = self.approve(id, &run, by, poll);
-                    self.desk.replies.extend(reply.map(|reply| (id, reply)));
+                    self.commands.replies.extend(reply.map(|reply| (id, reply)));
                     continue;
                 }
-                Ask::Pause { .. } | Ask::Resume { .. } | Ask::Ack { .. } => continue,
+                OperatorAction::Pause { .. } | OperatorAction::Resume { .. } | OperatorAction::Ack { .. } => continue,
             };
-            let Recover { waive_for, pass_limits, .. } = wish;
-            let by_name = wish.playbook.is_some() && wish.node.is_some();
-            let person = Person { by, since: poll.now.mono, waive_for, pass_limits, by_name };
-            let reply = self.wish(id, &wish, act, person, poll);
-            self.desk.replies.extend(reply.map(|reply| (id, reply)));
+            let RecoveryRequest { waive_for, pass_limits, .. } = request;
+            let by_name = request.playbook.is_some() && request.node.is_some();
+            let operator =
+                OperatorRequest { by, requested_at: poll.now.mono, waive_for, pass_limits, is_explicit: by_name };
+            let reply = self.request(id, &request, execute, operator, poll);
+            self.commands.replies.extend(reply.map(|reply| (id, reply)));
         }
     }
 
-    /// Answers a request for a recovery at once; none: the answer waits for the batch.
-    fn wish(&mut self, id: u64, wish: &Recover, act: bool, person: Person, poll: &mut Poll) -> Option<Reply> {
+    /// Handles a recovery request. Returns `None` if the reply is deferred until the batch is durable.
+    fn request(
+        &mut self,
+        id: u64,
+        request: &RecoveryRequest,
+        execute: bool,
+        operator: OperatorRequest,
+        poll: &mut PollContext,
+    ) -> Option<CommandReply> {
         let refused =
-            |what: &str, name: &str| Some(Reply::Refused(format!("there is no {what} {name} in this cluster")));
-        if let Some(name) = wish.node.as_ref().filter(|name| !self.settings.nodes.contains(name)) {
+            |noun: &str, name: &str| Some(CommandReply::Refused(format!("there is no {noun} {name} in this cluster")));
+        if let Some(name) = request.node.as_ref().filter(|name| !self.settings.nodes.contains(name)) {
             return refused("node", name);
         }
-        if let Some(name) =
-            wish.playbook.as_ref().filter(|name| !self.policy.playbooks.iter().any(|one| one.name == **name))
+        if let Some(name) = request
+            .playbook
+            .as_ref()
+            .filter(|name| !self.policy.playbooks.iter().any(|candidate| candidate.name == **name))
         {
             return refused("playbook", name);
         }
-        let is_wished = |run: &&Run| {
-            wish.playbook.as_ref().is_none_or(|name| *name == run.playbook.name)
-                && wish.node.as_ref().is_none_or(|name| *name == run.patient)
+        let matches_request = |run: &&ActiveRun| {
+            request.playbook.as_ref().is_none_or(|name| *name == run.playbook.name)
+                && request.node.as_ref().is_none_or(|name| *name == run.target_node)
         };
-        // A second request, or one for a run that is under way by itself, gets the same run.
-        if let Some(run) = self.runs.current.as_ref().filter(|_| act).filter(is_wished) {
-            return Some(Reply::Started { run: run.id.clone() });
+        // A repeated request, or one that matches an automatic run in progress, gets the same run.
+        if let Some(run) = self.runs.current.as_ref().filter(|_| execute).filter(matches_request) {
+            return Some(CommandReply::Started { run: run.id.clone() });
         }
-        let wished = self.wished(wish, &person, poll);
-        let preview =
-            || Preview { cluster: self.id.clone(), plans: wished.iter().map(|one| one.plan.clone()).collect() };
-        if !act {
-            return Some(Reply::Preview(preview()));
+        let candidates = self.recovery_candidates(request, &operator, poll);
+        let preview = || RecoveryPreview {
+            cluster: self.id.clone(),
+            plans: candidates.iter().map(|candidate| candidate.plan.clone()).collect(),
+        };
+        if !execute {
+            return Some(CommandReply::Preview(preview()));
         }
-        let chosen = match &wish.plan {
-            None => wished.first(),
-            Some(seen) => match wished.iter().find(|one| one.plan.fingerprint == *seen) {
-                None => return Some(Reply::Changed(preview())),
+        let chosen = match &request.plan {
+            None => candidates.first(),
+            Some(fingerprint) => match candidates.iter().find(|candidate| candidate.plan.fingerprint == *fingerprint) {
+                None => return Some(CommandReply::PlanChanged(preview())),
                 found => found,
             },
         };
-        let Some(chosen) = chosen.filter(|one| one.plan.would()) else {
-            let called_for = wished.iter().any(|one| one.plan.called_for.is_some());
-            return Some(if called_for {
-                Reply::Held(preview())
+        let Some(chosen) = chosen.filter(|candidate| candidate.plan.would_run()) else {
+            let is_triggered = candidates.iter().any(|candidate| candidate.plan.trigger.is_some());
+            return Some(if is_triggered {
+                CommandReply::Blocked(preview())
             } else {
-                Reply::Nothing("no open finding calls for a recovery".to_owned())
+                CommandReply::NothingToDo("no open finding calls for a recovery".to_owned())
             });
         };
-        let by = person.by.clone();
-        let run = self.next_run();
-        let run = self.begin(run, &chosen.judged, Some(person), poll);
-        let order = Order::Recover {
+        let by = operator.by.clone();
+        let run = self.next_run_id();
+        let run = self.begin_run(run, &chosen.evaluation, Some(operator), poll);
+        let order = RecordedCommand::Recover {
             run: run.clone(),
             playbook: chosen.plan.playbook.clone(),
             node: chosen.plan.node.clone(),
-            waive_for: wish.waive_for,
-            pass_limits: wish.pass_limits,
+            skip_wait: request.waive_for,
+            ignore_limits: request.pass_limits,
         };
-        poll.batch.records.push(Record::Command { by, order });
-        self.answer_when_stored(poll.batch.id, id, Reply::Started { run });
+        poll.batch.records.push(JournalRecord::Command { operator: by, command: order });
+        self.reply_when_stored(poll.batch.id, id, CommandReply::Started { run });
         None
     }
 
-    /// An answer that is sent when the batch is durable.
-    pub(super) fn answer_when_stored(&mut self, batch: u64, id: u64, reply: Reply) {
-        self.desk.waiting.push((batch, id, reply));
+    /// Defers a reply until the batch is durable.
+    pub(super) fn reply_when_stored(&mut self, batch: u64, id: u64, reply: CommandReply) {
+        self.commands.deferred_replies.push((batch, id, reply));
     }
 
-    /// Hands out the answers that may be sent.
-    pub(super) fn answer(&mut self, ready: &mut Ready) {
-        ready.replies.append(&mut self.desk.replies);
+    /// Moves the ready replies to the poll output.
+    pub(super) fn flush_replies(&mut self, output: &mut PollOutput) {
+        output.replies.append(&mut self.commands.replies);
     }
 }
 
-/// At most [`WORDS_MAX`] bytes, on one line.
-fn cut(words: &str) -> String {
-    let one_line: String = words.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
-    one_line[..one_line.floor_char_boundary(WORDS_MAX)].to_owned()
+/// Replaces control characters and truncates to [`MAX_TEXT_BYTES`] bytes.
+fn sanitize_text(text: &str) -> String {
+    let one_line: String = text.chars().map(|ch| if ch.is_control() { ' ' } else { ch }).collect();
+    one_line[..one_line.floor_char_boundary(MAX_TEXT_BYTES)].to_owned()
 }

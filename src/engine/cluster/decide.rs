@@ -1,394 +1,485 @@
-//! Judges every playbook on every node that an open finding names, and chooses one of them.
+//! Evaluates every playbook on every node that an open finding names, and chooses one to run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::diagnose::SHARED_WITHIN;
-use super::escalation::Turn;
-use super::run::{Phase, Run};
-use super::tracked::Tracked;
-use super::{Cluster, Poll};
-use crate::check::budget::wanted;
-use crate::check::curable::shared::TOGETHER;
-use crate::check::{Case, OtherRun};
-use crate::command::{Person, Plan, Recover};
+use super::diagnose::SHARED_FAULT_WINDOW;
+use super::escalation::EscalationTurn;
+use super::run::{ActiveRun, RunPhase};
+use super::tracked::TrackedFinding;
+use super::{ClusterEngine, PollContext};
+use crate::blocker::{BUDGET_GUARD, Blocker, CheckResults, UnblockCondition, WHEN_CONDITION};
+use crate::check::budget::budget_request;
+use crate::check::curable::shared::CORRELATION_WINDOW;
+use crate::check::{CheckContext, OtherRun};
+use crate::command::{OperatorRequest, RecoveryPlan, RecoveryRequest};
 use crate::diagnosis::vip::on_sick_node;
-use crate::finding::{FindingKey, Subject};
-use crate::hold::{BUDGET, Hold, Judgement, Lift, WHEN};
-use crate::observation::{NodeName, Path, ProbeKind, Seen, Target};
+use crate::finding::{FindingKey, FindingSubject};
+use crate::observation::{NodeName, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget};
 use crate::playbook::Playbook;
 use crate::reason::reason;
-use crate::record::Record;
+use crate::record::JournalRecord;
 use crate::repair;
-use crate::settings::Mode;
-use crate::time::{Human, Now, Tick};
-use crate::view::View;
+use crate::settings::OperatingMode;
+use crate::time::{ClockReading, HumanDuration, MonotonicTime};
+use crate::view::ClusterView;
 
-/// How long defib waits before it asks the same again for a case that needs the answer.
-const ASKED_AGAIN: Duration = Duration::from_secs(2);
+/// The minimum time before a probe is expedited again for a playbook that needs its result.
+const EXPEDITE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A playbook on one node, judged at one poll.
-pub(super) struct Judged {
+/// A playbook whose checks were evaluated for one node in one poll.
+pub(super) struct PlaybookEvaluation {
     pub(super) playbook: Arc<Playbook>,
     pub(super) node: NodeName,
-    pub(super) judgement: Judgement,
-    pub(super) needs: Vec<(Target, ProbeKind)>,
+    pub(super) check_results: CheckResults,
+    pub(super) required_probes: Vec<(ProbeTarget, ProbeKind)>,
 }
 
-/// A playbook on a node that an operator may mean, judged.
-pub(super) struct Wished {
-    pub(super) judged: Judged,
-    pub(super) plan: Plan,
+/// An evaluated playbook and node that match an operator's request.
+pub(super) struct RecoveryCandidate {
+    pub(super) evaluation: PlaybookEvaluation,
+    pub(super) plan: RecoveryPlan,
 }
 
-impl Cluster {
-    /// Judges every playbook on every node that calls for it.
-    pub(super) fn judge(&self, poll: &Poll) -> Vec<Judged> {
+impl ClusterEngine {
+    /// Evaluates every playbook on every node for which its finding is open.
+    pub(super) fn evaluate_playbooks(&self, poll: &PollContext) -> Vec<PlaybookEvaluation> {
         let now = poll.now;
         let view = self.view(poll);
-        let mut judged = Vec::new();
-        // A playbook that only an operator starts is judged when an operator asks, and while its run is under way.
-        let own =
+        let mut evaluations = Vec::new();
+        // A manual-only playbook is evaluated only on request and while its run is in progress.
+        let is_running =
             |playbook: &Playbook| self.runs.current.as_ref().is_some_and(|run| run.playbook.name == playbook.name);
-        let repairs = self.repairs(now);
-        for playbook in repairs.iter().chain(self.policy.playbooks.iter()).filter(|one| !one.only_by_hand() || own(one))
+        let repairs = self.completion_playbooks(now);
+        for playbook in repairs
+            .iter()
+            .chain(self.policy.playbooks.iter())
+            .filter(|candidate| !candidate.is_manual_only() || is_running(candidate))
         {
-            for (key, tracked) in self.tracked.iter().filter(|(_, one)| std::ptr::eq(one.rule, playbook.when.finding)) {
-                let Some(since) = tracked.latch.sure_since() else { continue };
-                let patients = match &key.subject {
-                    Subject::Node(node) => std::slice::from_ref(node),
-                    Subject::Cluster => self.settings.nodes.as_slice(),
+            for (key, tracked) in
+                self.tracked.iter().filter(|(_, finding)| std::ptr::eq(finding.rule, playbook.trigger.finding))
+            {
+                let Some(since) = tracked.debouncer.confirmed_since() else { continue };
+                let nodes = match &key.subject {
+                    FindingSubject::Node(node) => std::slice::from_ref(node),
+                    FindingSubject::Cluster => self.settings.nodes.as_slice(),
                 };
                 let mut candidates = Vec::new();
-                for node in patients {
-                    let own = self.runs.current.as_ref().filter(|run| run.is_for(&playbook.name, node));
-                    let person = own.and_then(|run| run.person.as_ref());
-                    let turn = match self.turn(playbook, node) {
-                        Turn::NotYet(_) if own.is_none() => continue,
-                        Turn::Over(hold) if own.is_none() => Some(hold),
+                for node in nodes {
+                    let own_run = self.runs.current.as_ref().filter(|run| run.is_for(&playbook.name, node));
+                    let operator = own_run.and_then(|run| run.operator.as_ref());
+                    let turn_blocker = match self.escalation_turn(playbook, node) {
+                        EscalationTurn::NotReached(_) if own_run.is_none() => continue,
+                        EscalationTurn::Finished(blocker) if own_run.is_none() => Some(blocker),
                         _ => None,
                     };
-                    let mut one = self.judge_one(view, playbook, node, person, now);
-                    let called = self.not_called_for(playbook, tracked, since, person, now);
-                    one.judgement.holds.splice(..0, turn.or(called));
-                    self.unless_clear(&mut one.judgement, tracked, now);
-                    self.unless_in_doubt(&mut one.judgement, playbook);
-                    candidates.push(one);
+                    let mut evaluation = self.evaluate_playbook(view, playbook, node, operator, now);
+                    let trigger_blocker = self.trigger_blocker(playbook, tracked, since, operator, now);
+                    evaluation.check_results.blockers.splice(..0, turn_blocker.or(trigger_blocker));
+                    self.block_if_clearing(&mut evaluation.check_results, tracked, now);
+                    self.block_if_repair_unconfirmed(&mut evaluation.check_results, playbook);
+                    candidates.push(evaluation);
                 }
-                // A fault of the cluster may be repaired on any node. defib takes the node whose run is under way, or
-                // else the node with the fewest blocks.
-                let treated =
-                    |one: &Judged| self.runs.current.as_ref().is_some_and(|run| run.is_for(&playbook.name, &one.node));
-                judged.extend(candidates.into_iter().min_by_key(|one| (!treated(one), one.judgement.holds.len())));
+                // A cluster-wide fault may be repaired on any node. Prefer the node of the current run, then the node
+                // with the fewest blockers.
+                let is_target = |evaluation: &PlaybookEvaluation| {
+                    self.runs.current.as_ref().is_some_and(|run| run.is_for(&playbook.name, &evaluation.node))
+                };
+                evaluations.extend(
+                    candidates
+                        .into_iter()
+                        .min_by_key(|evaluation| (!is_target(evaluation), evaluation.check_results.blockers.len())),
+                );
             }
-            // While a run is under way, its node is judged even if the finding has just closed.
+            // The node of a run in progress is evaluated even if its finding has just closed.
             if let Some(run) = self.runs.current.as_ref().filter(|run| run.playbook.name == playbook.name)
-                && !judged.iter().any(|one| one.playbook.name == playbook.name && one.node == run.patient)
+                && !evaluations
+                    .iter()
+                    .any(|evaluation| evaluation.playbook.name == playbook.name && evaluation.node == run.target_node)
             {
-                let mut one = self.judge_one(view, playbook, &run.patient, run.person.as_ref(), now);
+                let mut evaluation =
+                    self.evaluate_playbook(view, playbook, &run.target_node, run.operator.as_ref(), now);
                 let reason = reason!("the trouble that called for it has ended");
-                one.judgement.holds = vec![Hold::when(reason, Lift::Patient)];
-                judged.push(one);
+                evaluation.check_results.blockers =
+                    vec![Blocker::not_triggered(reason, UnblockCondition::NodeStateChange)];
+                evaluations.push(evaluation);
             }
         }
-        judged
+        evaluations
     }
 
-    /// The repairs of defib's own interrupted restarts, and the repair that is under way.
-    fn repairs(&self, now: Now) -> Vec<Arc<Playbook>> {
-        let own = self.runs.current.as_ref().map(|run| &run.playbook).filter(|playbook| playbook.repairs.is_some());
-        let undone = self.settings.nodes.iter().filter_map(|node| self.past.ledger.undone(&self.id, node, now));
-        let new = undone.filter(|one| own.is_none_or(|own| own.repairs.as_deref() != Some(one.run)));
-        own.cloned().into_iter().chain(new.map(|one| Arc::new(repair::playbook(&one)))).collect()
+    /// Returns the playbooks that complete defib's own interrupted restarts, including the one in progress.
+    fn completion_playbooks(&self, now: ClockReading) -> Vec<Arc<Playbook>> {
+        let running = self.runs.current.as_ref().map(|run| &run.playbook).filter(|playbook| playbook.repairs.is_some());
+        let interrupted =
+            self.settings.nodes.iter().filter_map(|node| self.history.ledger.interrupted_restart(&self.id, node, now));
+        let new =
+            interrupted.filter(|restart| running.is_none_or(|running| running.repairs.as_deref() != Some(restart.run)));
+        running.cloned().into_iter().chain(new.map(|restart| Arc::new(repair::build_playbook(&restart)))).collect()
     }
 
     /// Whether it is the playbook's turn in its escalation.
-    fn turn(&self, playbook: &Playbook, node: &NodeName) -> Turn {
-        self.past.escalations.turn(&self.policy.playbooks, playbook, node, |name| self.settings.armed.contains(name))
+    fn escalation_turn(&self, playbook: &Playbook, node: &NodeName) -> EscalationTurn {
+        self.history
+            .escalations
+            .turn(&self.policy.playbooks, playbook, node, |name| self.settings.allowed_playbooks.contains(name))
     }
 
-    fn judge_one(
+    fn evaluate_playbook(
         &self,
-        view: View<'_>,
+        view: ClusterView<'_>,
         playbook: &Arc<Playbook>,
         node: &NodeName,
-        person: Option<&Person>,
-        now: Now,
-    ) -> Judged {
-        let own = |run: &&Run| run.is_for(&playbook.name, node);
-        let other_run = self.runs.current.as_ref().filter(|run| !own(run));
-        let other_run = other_run.map(|run| OtherRun { id: &run.id, playbook: &run.playbook.name, node: &run.patient });
-        // An operator who asks knows the pauses in force. A pause that comes later blocks.
-        let pauses: Vec<_> = self.desk.pauses_since(person.map(|person| person.since)).collect();
-        let alike = self.alike(playbook, node);
-        let case = Case {
+        operator: Option<&OperatorRequest>,
+        now: ClockReading,
+    ) -> PlaybookEvaluation {
+        let is_own_run = |run: &&ActiveRun| run.is_for(&playbook.name, node);
+        let other_run = self.runs.current.as_ref().filter(|run| !is_own_run(run));
+        let other_run =
+            other_run.map(|run| OtherRun { id: &run.id, playbook: &run.playbook.name, node: &run.target_node });
+        // An operator's request overrides the pauses active at that time. A later pause blocks.
+        let pauses: Vec<_> = self.commands.pauses_since(operator.map(|operator| operator.requested_at)).collect();
+        let similar_nodes = self.nodes_with_same_finding(playbook, node);
+        let ctx = CheckContext {
             view,
             playbook,
-            patient: node,
-            alike: &alike,
+            target_node: node,
+            similar_nodes: &similar_nodes,
             guards: self.policy.guards,
-            ledger: &self.past.ledger,
+            ledger: &self.history.ledger,
             mode: self.policy.mode,
-            person,
+            operator,
             pauses: &pauses,
-            store_answers: self.outbox.journal_answers(),
-            harm: self.past.breaker.harm(),
+            journal_available: self.outbox.is_journal_available(),
+            harm: self.history.breaker.harm(),
             other_run,
             now,
             duration: Duration::ZERO,
-            needs: &[],
+            required_probes: &[],
         };
-        let mut needs = case.reads();
-        let mut judgement = Case { needs: &needs, ..case }.judge();
-        let reserved = self.runs.current.as_ref().filter(own).is_some_and(|run| run.is_reserved());
+        let mut probes = ctx.collect_required_probes();
+        let mut results = CheckContext { required_probes: &probes, ..ctx }.evaluate();
+        let reserved = self.runs.current.as_ref().filter(is_own_run).is_some_and(|run| run.is_reserved());
         if reserved {
-            // A run does not wait for its own reservation, but it does wait for a journal that no longer answers.
-            judgement.holds.retain(|hold| hold.check != BUDGET || hold.lifts == Lift::Journal);
+            // A run is not blocked by its own reservation, but it is by an unresponsive journal.
+            results.blockers.retain(|blocker| {
+                blocker.check != BUDGET_GUARD || blocker.unblock_condition == UnblockCondition::JournalWritable
+            });
         }
-        needs.retain(|(_, kind)| self.settings.sources.contains(kind));
-        Judged { playbook: Arc::clone(playbook), node: node.clone(), judgement, needs }
+        probes.retain(|(_, kind)| self.settings.enabled_probes.contains(kind));
+        PlaybookEvaluation {
+            playbook: Arc::clone(playbook),
+            node: node.clone(),
+            check_results: results,
+            required_probes: probes,
+        }
     }
 
-    /// See [`Case::alike`].
-    fn alike(&self, playbook: &Playbook, node: &NodeName) -> Vec<NodeName> {
+    /// See [`CheckContext::similar_nodes`].
+    fn nodes_with_same_finding(&self, playbook: &Playbook, node: &NodeName) -> Vec<NodeName> {
         let began = |node: &NodeName| {
-            let key = Some(playbook.when.finding.about(node)).filter(|key| key.subject != Subject::Cluster)?;
-            let latch = &self.tracked.get(&key)?.latch;
-            latch.open_since().or(latch.pending_since())
+            let key = Some(playbook.trigger.finding.finding_key(node))
+                .filter(|key| key.subject != FindingSubject::Cluster)?;
+            let debouncer = &self.tracked.get(&key)?.debouncer;
+            debouncer.open_since().or(debouncer.pending_since())
         };
-        let Some(own) = began(node) else { return Vec::new() };
-        let within = |time: Duration| -> Vec<NodeName> {
-            let together = |at: Tick| at.since(own).max(own.since(at)) <= time;
-            let others = self.settings.nodes.iter().filter(|other| *other != node);
-            others.filter(|other| began(other).is_some_and(together)).cloned().collect()
+        let Some(own_start) = began(node) else { return Vec::new() };
+        let within = |window: Duration| -> Vec<NodeName> {
+            let together = |at: MonotonicTime| at.since(own_start).max(own_start.since(at)) <= window;
+            let others = self.settings.nodes.iter().filter(|peer| *peer != node);
+            others.filter(|peer| began(peer).is_some_and(together)).cloned().collect()
         };
-        let slowly = within(SHARED_WITHIN);
-        if (slowly.len() + 1) * 2 > self.settings.nodes.len() { slowly } else { within(TOGETHER) }
+        let in_long_window = within(SHARED_FAULT_WINDOW);
+        if (in_long_window.len() + 1) * 2 > self.settings.nodes.len() {
+            in_long_window
+        } else {
+            within(CORRELATION_WINDOW)
+        }
     }
 
-    /// Why the playbook's own finding does not call for it: the finding is unknown now, or not open for long enough.
-    fn not_called_for(
+    /// Returns a blocker if the playbook's trigger is not met: its finding is unknown or has not been open long enough.
+    fn trigger_blocker(
         &self,
         playbook: &Playbook,
-        tracked: &Tracked,
-        since: Tick,
-        person: Option<&Person>,
-        now: Now,
-    ) -> Option<Hold> {
-        let (name, asked) = (playbook.when.finding.name, playbook.when.for_);
-        if let Some(why) = &tracked.unknown {
-            let reason = reason!("defib cannot tell whether {finding} is still true: {why}", finding = name, why);
-            return Some(Hold::when(reason, Lift::Patient));
+        tracked: &TrackedFinding,
+        since: MonotonicTime,
+        operator: Option<&OperatorRequest>,
+        now: ClockReading,
+    ) -> Option<Blocker> {
+        let (name, required) = (playbook.trigger.finding.name, playbook.trigger.open_for);
+        if let Some(cause) = &tracked.unknown {
+            let reason =
+                reason!("defib cannot tell whether {finding} is still true: {why}", finding = name, why = cause);
+            return Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
         }
         let open_for = now.mono.since(since);
-        let has_waited = name == on_sick_node::RULE.name && self.past.sick_vip_since == Some(since);
-        if open_for >= asked || has_waited || self.policy.seen_once || person.is_some_and(|person| person.waive_for) {
+        let has_waited = name == on_sick_node::RULE.name && self.history.unhealthy_vip_since == Some(since);
+        if open_for >= required
+            || has_waited
+            || self.policy.one_shot
+            || operator.is_some_and(|operator| operator.waive_for)
+        {
             return None;
         }
         let reason = reason!(
             "{finding} has been open for {open}; the playbook waits for {asked}",
             finding = name,
             open = open_for,
-            asked
+            asked = required
         );
-        Some(Hold::when(reason, Lift::At(since + asked)))
+        Some(Blocker::not_triggered(reason, UnblockCondition::At(since + required)))
     }
 
-    /// An open finding that is no longer seen calls for nothing, if nothing else blocks: it closes soon, or is seen
+    /// Blocks an otherwise unblocked playbook whose open finding is currently clear: it either closes soon or is raised
     /// again.
-    fn unless_clear(&self, judgement: &mut Judgement, tracked: &Tracked, now: Now) {
-        let Some(clear) = tracked.latch.clear_since().filter(|_| judgement.holds.is_empty()) else { return };
-        let left = self.timing(tracked.rule).close_after.saturating_sub(now.mono.since(clear));
+    fn block_if_clearing(&self, results: &mut CheckResults, tracked: &TrackedFinding, now: ClockReading) {
+        let Some(clear) = tracked.debouncer.clear_since().filter(|_| results.blockers.is_empty()) else { return };
+        let remaining = self.timing(tracked.rule).close_after.saturating_sub(now.mono.since(clear));
         let finding = tracked.rule.name;
-        let reason = reason!("{finding} seems to be over, and closes in {left} unless it returns", finding, left);
-        judgement.holds.push(Hold::when(reason, Lift::Patient));
+        let reason =
+            reason!("{finding} seems to be over, and closes in {left} unless it returns", finding, left = remaining);
+        results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
     }
 
-    /// What the same playbook repaired a moment ago may come back. defib waits for that before it tries elsewhere.
-    fn unless_in_doubt(&self, judgement: &mut Judgement, playbook: &Playbook) {
-        let may_last = |key: &FindingKey| self.tracked.get(key).is_some_and(Tracked::may_last);
-        let doubt = self.past.cures.in_doubt(&playbook.name, may_last).filter(|_| judgement.holds.is_empty());
-        if let Some((run, finding)) = doubt {
+    /// Blocks while a recent repair by the same playbook may still recur, before it is tried elsewhere.
+    fn block_if_repair_unconfirmed(&self, results: &mut CheckResults, playbook: &Playbook) {
+        let may_last = |key: &FindingKey| self.tracked.get(key).is_some_and(TrackedFinding::may_be_active);
+        let unconfirmed = self
+            .history
+            .recent_repairs
+            .find_unconfirmed(&playbook.name, may_last)
+            .filter(|_| results.blockers.is_empty());
+        if let Some((run, finding)) = unconfirmed {
             let finding = finding.to_string();
             let reason = reason!("it is too early to say whether {run} cured {finding}", run, finding);
-            judgement.holds.push(Hold::when(reason, Lift::Patient));
+            results.blockers.push(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange));
         }
     }
 
-    /// Records which blocks began and which ended.
-    pub(super) fn note_holds(&mut self, judged: &[Judged], poll: &mut Poll) {
+    /// Records which blockers began and which ended.
+    pub(super) fn record_blockers(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
         let mut current = BTreeMap::new();
-        for one in judged {
-            let own = self.runs.current.as_ref().is_some_and(|run| run.is_for(&one.playbook.name, &one.node));
-            // A playbook that is not called for yet is not blocked: a block begins when the playbook would have run.
-            let ripe = !one.judgement.holds.iter().any(|hold| hold.check == WHEN && matches!(hold.lifts, Lift::At(_)));
-            for hold in one.judgement.holds.iter().filter(|_| ripe && !own) {
-                current.insert((one.playbook.name.clone(), one.node.clone(), hold.check), hold);
+        for evaluation in evaluations {
+            let is_own_run =
+                self.runs.current.as_ref().is_some_and(|run| run.is_for(&evaluation.playbook.name, &evaluation.node));
+            // A playbook whose trigger is not met yet does not count as blocked: a blocker begins when the playbook
+            // would have run.
+            let is_triggered = !evaluation.check_results.blockers.iter().any(|blocker| {
+                blocker.check == WHEN_CONDITION && matches!(blocker.unblock_condition, UnblockCondition::At(_))
+            });
+            for blocker in evaluation.check_results.blockers.iter().filter(|_| is_triggered && !is_own_run) {
+                current.insert((evaluation.playbook.name.clone(), evaluation.node.clone(), blocker.check), blocker);
             }
         }
-        poll.batch.records.extend(self.runs.holds.note(&current, self.outbox.journal_answers(), poll.now.mono));
+        poll.batch.records.extend(self.runs.blocker_log.update(
+            &current,
+            self.outbox.is_journal_available(),
+            poll.now.mono,
+        ));
     }
 
-    /// Chooses the first case without a block, and asks for its fresh probes.
-    pub(super) fn choose(&mut self, judged: &[Judged], poll: &mut Poll) {
-        if poll.now.mono < self.runs.choose_after || self.policy.seen_once {
+    /// Starts a run for the first evaluation without blockers.
+    pub(super) fn choose_run(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
+        if poll.now.mono < self.runs.choose_after || self.policy.one_shot {
             return;
         }
-        let Some(chosen) = judged.iter().find(|one| one.judgement.holds.is_empty()) else {
-            let outdated = self.outdated(judged, poll.now.mono);
-            self.sight.hurried.extend(outdated.iter().map(|(wish, at)| (wish.clone(), *at)));
-            poll.ready.probes.extend(outdated.into_keys());
+        let Some(chosen) = evaluations.iter().find(|evaluation| evaluation.check_results.blockers.is_empty()) else {
+            let outdated = self.probes_to_expedite(evaluations, poll.now.mono);
+            self.observed.expedited.extend(outdated.iter().map(|(request, at)| (request.clone(), *at)));
+            poll.output.probes.extend(outdated.into_keys());
             // In this mode, only the repair of an interrupted restart runs without an approval.
-            if self.policy.mode == Mode::Ask {
-                self.propose(judged, poll);
+            if self.policy.mode == OperatingMode::Ask {
+                self.propose(evaluations, poll);
             }
             return;
         };
-        let id = self.next_run();
-        self.begin(id, chosen, None, poll);
+        let id = self.next_run_id();
+        self.begin_run(id, chosen, None, poll);
     }
 
-    /// The probes of a case that lacks nothing but answers, if their target has answered another probe since. defib
-    /// asks them now, and not at their own interval. That would delay a repair by ten seconds after an outage that
-    /// ended at once.
-    fn outdated(&self, judged: &[Judged], now: Tick) -> BTreeMap<(Target, ProbeKind), Tick> {
-        let lacks_answers = |one: &&Judged| one.judgement.holds.iter().all(|hold| matches!(hold.lifts, Lift::Fresh(_)));
-        let outdated = |wish: &(Target, ProbeKind)| {
-            let (target, kind) = wish;
-            let known = self.sight.world.latest(target, *kind)?;
-            let silent = matches!(&known.seen, Seen::Unhealthy(failure) if failure.is_silence());
-            let lives = |kind: &ProbeKind| {
-                let other = self.sight.world.latest(target, *kind);
-                other.is_some_and(|other| other.sent >= known.at && matches!(other.seen, Seen::Healthy(_)))
-            };
-            let of_node = |kind: &&ProbeKind| kind.spec().path != Path::Hypervisor && **kind != ProbeKind::ClusterApi;
-            let mut others = ProbeKind::ALL.iter().filter(of_node);
-            // Once for each answer: a probe that is under way is not sent again at every poll.
-            let due = now.since(known.sent) >= ASKED_AGAIN && self.sight.hurried.get(wish) != Some(&known.at);
-            (silent && due && others.any(lives)).then(|| (wish.clone(), known.at))
+    /// Returns the timed-out probes of evaluations that lack only fresh results, if the target has since responded to
+    /// another probe. Waiting for their regular interval would delay a repair by ten seconds after a short outage.
+    fn probes_to_expedite(
+        &self,
+        evaluations: &[PlaybookEvaluation],
+        now: MonotonicTime,
+    ) -> BTreeMap<(ProbeTarget, ProbeKind), MonotonicTime> {
+        let lacks_only_results = |evaluation: &&PlaybookEvaluation| {
+            evaluation
+                .check_results
+                .blockers
+                .iter()
+                .all(|blocker| matches!(blocker.unblock_condition, UnblockCondition::FreshProbe(_)))
         };
-        judged.iter().filter(lacks_answers).flat_map(|one| one.needs.iter().filter_map(outdated)).collect()
+        let outdated = |request: &(ProbeTarget, ProbeKind)| {
+            let (target, kind) = request;
+            let latest = self.observed.store.latest(target, *kind)?;
+            let timed_out = matches!(&latest.outcome, ProbeOutcome::Unhealthy(failure) if failure.is_unresponsive());
+            let responded_since = |kind: &ProbeKind| {
+                let observation = self.observed.store.latest(target, *kind);
+                observation.is_some_and(|observation| {
+                    observation.sent_at >= latest.finished_at && matches!(observation.outcome, ProbeOutcome::Healthy(_))
+                })
+            };
+            let probes_node =
+                |kind: &&ProbeKind| kind.spec().path != ProbePath::Hypervisor && **kind != ProbeKind::ClusterApi;
+            let mut node_kinds = ProbeKind::ALL.iter().filter(probes_node);
+            // Once per result, so that a probe in flight is not sent again at every poll.
+            let due = now.since(latest.sent_at) >= EXPEDITE_INTERVAL
+                && self.observed.expedited.get(request) != Some(&latest.finished_at);
+            (timed_out && due && node_kinds.any(responded_since)).then(|| (request.clone(), latest.finished_at))
+        };
+        evaluations
+            .iter()
+            .filter(lacks_only_results)
+            .flat_map(|evaluation| evaluation.required_probes.iter().filter_map(outdated))
+            .collect()
     }
 
-    /// The id of the next run.
-    pub(super) fn next_run(&mut self) -> String {
-        self.runs.last += 1;
-        format!("R-{}", self.runs.last)
+    /// Allocates the ID of the next run.
+    pub(super) fn next_run_id(&mut self) -> String {
+        self.runs.last_number += 1;
+        format!("R-{}", self.runs.last_number)
     }
 
-    /// Begins a run: announces it, or asks for its fresh probes at once. An operator who asks needs no announcement.
-    pub(super) fn begin(&mut self, id: String, chosen: &Judged, person: Option<Person>, poll: &mut Poll) -> String {
+    /// Begins a run by announcing it or by requesting its preflight probes. An operator's run is not announced.
+    pub(super) fn begin_run(
+        &mut self,
+        id: String,
+        chosen: &PlaybookEvaluation,
+        operator: Option<OperatorRequest>,
+        poll: &mut PollContext,
+    ) -> String {
         let now = poll.now;
-        let key = chosen.key();
-        let mut run = Run {
+        let key = chosen.finding_key();
+        let mut run = ActiveRun {
             id,
-            incident: self.incidents.act(&key),
+            incident: self.incidents.mark_urgent(&key),
             playbook: Arc::clone(&chosen.playbook),
-            patient: chosen.node.clone(),
-            person,
-            asked: now.mono,
-            phase: Phase::Announced {
-                until: now.mono + chosen.playbook.veto,
-                at: now.wall.after(chosen.playbook.veto),
+            target_node: chosen.node.clone(),
+            operator,
+            preflight_at: now.mono,
+            phase: RunPhase::Announced {
+                until: now.mono + chosen.playbook.veto_window,
+                at: now.wall.after(chosen.playbook.veto_window),
             },
             step: 0,
-            booted_s: None,
+            boot_time_s: None,
         };
-        if run.person.is_some() || chosen.playbook.veto.is_zero() {
-            run.look_again(&chosen.needs, now.mono, &mut poll.ready);
+        if run.operator.is_some() || chosen.playbook.veto_window.is_zero() {
+            run.start_preflight(&chosen.required_probes, now.mono, &mut poll.output);
         } else {
-            let (veto, warning) = (Human(chosen.playbook.veto), chosen.playbook.proof.warning());
+            let (veto, warning) = (HumanDuration(chosen.playbook.veto_window), chosen.playbook.proof.warning());
             let text =
                 format!("starts in {veto}. To stop this and all other actions: `defib pause --reason WHY`{warning}");
             let (playbook, node) = (chosen.playbook.name.clone(), chosen.node.clone());
-            poll.batch.records.push(Record::Announced { run: run.id.clone(), playbook, node, text });
+            poll.batch.records.push(JournalRecord::Announced { run: run.id.clone(), playbook, node, text });
         }
-        self.no_longer_proposed(&run, poll);
+        self.withdraw_superseded_proposal(&run, poll);
         let id = run.id.clone();
         self.runs.current = Some(run);
         id
     }
 
-    /// Every playbook on every node that an operator may mean, judged as if that operator asked for it. First come
-    /// those that would run, in the order in which defib would choose them; then those that an open finding calls for.
-    pub(super) fn wished(&self, wish: &Recover, person: &Person, poll: &Poll) -> Vec<Wished> {
+    /// Evaluates every playbook and node that match an operator's request. Those that would run come first, in the
+    /// order in which defib would choose them, followed by those whose finding is open.
+    pub(super) fn recovery_candidates(
+        &self,
+        request: &RecoveryRequest,
+        operator: &OperatorRequest,
+        poll: &PollContext,
+    ) -> Vec<RecoveryCandidate> {
         let now = poll.now;
         let view = self.view(poll);
-        let mut wished = Vec::new();
-        for playbook in
-            self.policy.playbooks.iter().filter(|one| wish.playbook.as_ref().is_none_or(|name| *name == one.name))
+        let mut candidates = Vec::new();
+        for playbook in self
+            .policy
+            .playbooks
+            .iter()
+            .filter(|candidate| request.playbook.as_ref().is_none_or(|name| *name == candidate.name))
         {
-            for node in self.settings.nodes.iter().filter(|node| wish.node.as_ref().is_none_or(|name| name == *node)) {
-                let mut judged = self.judge_one(view, playbook, node, Some(person), now);
-                let key = judged.key();
-                let open = self.tracked.get(&key).and_then(|tracked| Some((tracked, tracked.latch.sure_since()?)));
-                let turn = match self.turn(playbook, node) {
-                    Turn::NotYet(hold) | Turn::Over(hold) if !person.waive_for => Some(hold),
+            for node in self.settings.nodes.iter().filter(|node| request.node.as_ref().is_none_or(|name| name == *node))
+            {
+                let mut evaluation = self.evaluate_playbook(view, playbook, node, Some(operator), now);
+                let key = evaluation.finding_key();
+                let open =
+                    self.tracked.get(&key).and_then(|tracked| Some((tracked, tracked.debouncer.confirmed_since()?)));
+                let turn = match self.escalation_turn(playbook, node) {
+                    EscalationTurn::NotReached(blocker) | EscalationTurn::Finished(blocker) if !operator.waive_for => {
+                        Some(blocker)
+                    }
                     _ => None,
                 };
-                let hold = match open {
+                let blocker = match open {
                     Some((tracked, since)) => {
-                        turn.or_else(|| self.not_called_for(playbook, tracked, since, Some(person), now))
+                        turn.or_else(|| self.trigger_blocker(playbook, tracked, since, Some(operator), now))
                     }
                     None => {
                         let reason = reason!("{finding} is not open", finding = key.to_string());
-                        Some(Hold::when(reason, Lift::Patient))
+                        Some(Blocker::not_triggered(reason, UnblockCondition::NodeStateChange))
                     }
                 };
-                judged.judgement.holds.splice(..0, hold);
+                evaluation.check_results.blockers.splice(..0, blocker);
                 if let Some((tracked, _)) = open {
-                    self.unless_clear(&mut judged.judgement, tracked, now);
+                    self.block_if_clearing(&mut evaluation.check_results, tracked, now);
                 }
-                let plan = self.plan(&judged, open.map(|_| key), poll);
-                wished.push(Wished { judged, plan });
+                let plan = self.build_plan(&evaluation, open.map(|_| key), poll);
+                candidates.push(RecoveryCandidate { evaluation, plan });
             }
         }
-        wished.sort_by_key(|one| (!one.plan.would(), one.plan.called_for.is_none()));
-        wished
+        candidates.sort_by_key(|candidate| (!candidate.plan.would_run(), candidate.plan.trigger.is_none()));
+        candidates
     }
 
-    fn plan(&self, judged: &Judged, called_for: Option<FindingKey>, poll: &Poll) -> Plan {
-        let Judged { playbook, node, judgement, .. } = judged;
+    fn build_plan(
+        &self,
+        evaluation: &PlaybookEvaluation,
+        trigger: Option<FindingKey>,
+        poll: &PollContext,
+    ) -> RecoveryPlan {
+        let PlaybookEvaluation { playbook, node, check_results: results, .. } = evaluation;
         let steps: Vec<String> = playbook.steps.iter().map(|action| format!("{action} on {node}")).collect();
-        let (verify, tells) = (&playbook.verify, playbook.only_tells());
+        let (verify, is_read_only) = (&playbook.verify, playbook.is_read_only());
         let view = self.view(poll);
-        let limits = || self.past.ledger.room(&wanted(&view, playbook, node), poll.now).reason.to_string();
+        let limits =
+            || self.history.ledger.check_budget(&budget_request(&view, playbook, node), poll.now).reason.to_string();
         let success = || {
-            let (words, within, steady_for) = (verify.words(node), Human(verify.within), Human(verify.steady_for));
-            format!("{words} must end within {within} after the step, and not return for {steady_for}")
+            let (findings, within, steady_for) =
+                (verify.describe(node), HumanDuration(verify.within), HumanDuration(verify.steady_for));
+            format!("{findings} must end within {within} after the step, and not return for {steady_for}")
         };
-        Plan {
+        RecoveryPlan {
             playbook: playbook.name.clone(),
             node: node.clone(),
-            called_for,
-            limits: if tells { "once each time its finding opens".to_owned() } else { limits() },
-            verify: if tells { "nothing to verify: it changes nothing".to_owned() } else { success() },
-            fingerprint: fingerprint(&playbook.name, node, &steps, judgement),
+            trigger,
+            limits: if is_read_only { "once each time its finding opens".to_owned() } else { limits() },
+            verify: if is_read_only { "nothing to verify: it changes nothing".to_owned() } else { success() },
+            fingerprint: plan_fingerprint(&playbook.name, node, &steps, results),
             class: playbook.class(),
             proof: playbook.proof,
             steps,
-            judgement: judgement.clone(),
+            check_results: results.clone(),
         }
     }
 }
 
-impl Judged {
-    /// The finding that would call for it.
-    pub(super) fn key(&self) -> FindingKey {
-        self.playbook.when.finding.about(&self.node)
+impl PlaybookEvaluation {
+    /// Returns the key of the finding that triggers this playbook on this node.
+    pub(super) fn finding_key(&self) -> FindingKey {
+        self.playbook.trigger.finding.finding_key(&self.node)
     }
 }
 
-/// The plan without its figures, by FNV-1a over its names. People only compare whether two plans are the same, and
-/// nobody gains by a collision.
-fn fingerprint(playbook: &str, node: &str, steps: &[String], judgement: &Judgement) -> String {
-    let checks = |mark: char, name: &str| format!("{mark}{name}");
-    let passed = judgement.passed.iter().map(|(name, _)| checks('+', name));
-    let holds = judgement.holds.iter().map(|hold| checks('-', hold.check));
-    let words = [playbook.to_owned(), node.to_owned()].into_iter().chain(steps.iter().cloned());
-    let all: Vec<String> = words.chain(passed).chain(holds).collect();
+/// Hashes the names in a plan, without its values, with FNV-1a. The hash is only compared for equality, and a collision
+/// gains an attacker nothing.
+fn plan_fingerprint(playbook: &str, node: &str, steps: &[String], results: &CheckResults) -> String {
+    let label = |mark: char, name: &str| format!("{mark}{name}");
+    let passed = results.passed.iter().map(|(name, _)| label('+', name));
+    let blockers = results.blockers.iter().map(|blocker| label('-', blocker.check));
+    let names = [playbook.to_owned(), node.to_owned()].into_iter().chain(steps.iter().cloned());
+    let parts: Vec<String> = names.chain(passed).chain(blockers).collect();
     let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-    let hash = all.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+    let hash = parts.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, mix);
     format!("{hash:016x}")
 }

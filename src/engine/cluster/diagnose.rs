@@ -1,115 +1,144 @@
-//! From what is known of a cluster to its findings, and which of them explains which.
+//! Evaluates the diagnosis rules and links the resulting findings by cause.
 
 use std::time::Duration;
 
-use super::tracked::Tracked;
-use super::{Cluster, Poll, figures};
-use crate::diagnosis::Rule;
-use crate::finding::{Class, Evidence, FindingKey, Layer, Subject, Verdict};
-use crate::incident::{Act, Open, Places, Sign};
-use crate::observation::{ProbeKind, Target};
+use super::tracked::TrackedFinding;
+use super::{ClusterEngine, PollContext, node_metrics};
+use crate::diagnosis::DiagnosisRule;
+use crate::finding::{Evidence, FindingKey, FindingSubject, RuleVerdict, Severity, StackLayer};
+use crate::incident::{CausalNode, ClusterTopology, FindingGraph, SuspectStep};
+use crate::observation::{ProbeKind, ProbeTarget};
 use crate::reason::UnknownReason;
-use crate::record::Record;
-use crate::status::{self, Shared};
-use crate::time::Now;
-use crate::view::View;
+use crate::record::JournalRecord;
+use crate::status::{self, SharedFault};
+use crate::time::ClockReading;
+use crate::view::ClusterView;
 
-/// A fault that begins on most nodes within this time is one fault of all of them.
-pub(super) const SHARED_WITHIN: Duration = Duration::from_secs(5 * 60);
+/// A fault that begins on most nodes within this window is one shared fault.
+pub(super) const SHARED_FAULT_WINDOW: Duration = Duration::from_secs(5 * 60);
 
-/// The rule's verdict. Without a credential for a server defib sees only its port. What that leaves unknown about etcd,
-/// or about the cluster as a whole, is unknown because it is not configured, whatever the port does.
-fn assess(view: &View<'_>, rule: &Rule, subject: &Subject, was_open: bool) -> Verdict {
+/// Evaluates a rule. Without a credential for a server, defib sees only its port. Whatever that leaves unknown about
+/// etcd or the whole cluster is reported as not configured, regardless of the port's state.
+fn evaluate_rule(
+    view: &ClusterView<'_>,
+    rule: &DiagnosisRule,
+    subject: &FindingSubject,
+    was_open: bool,
+) -> RuleVerdict {
     let (verdict, layer) = ((rule.assess)(view, subject, was_open), rule.layer());
     let lacks_credential = || {
-        let applies = layer == Layer::Etcd || *subject == Subject::Cluster && rule.reads.contains(&layer.probe());
-        applies && layer.probe().connects_alone() && !view.settings.sources.contains(&layer.probe())
+        let applies = layer == StackLayer::Etcd
+            || *subject == FindingSubject::Cluster && rule.probe_kinds.contains(&layer.primary_probe());
+        applies
+            && layer.primary_probe().works_without_credential()
+            && !view.settings.enabled_probes.contains(&layer.primary_probe())
     };
     match verdict {
-        Verdict::Unknown(why) if why.not_asked().is_none() && lacks_credential() => {
-            Verdict::Unknown(UnknownReason::NotAsked(layer.probe()))
+        RuleVerdict::Unknown(cause) if cause.unconfigured_probe().is_none() && lacks_credential() => {
+            RuleVerdict::Unknown(UnknownReason::NotConfigured(layer.primary_probe()))
         }
         verdict => verdict,
     }
 }
 
-/// What the lines that a node has sent say of a risk that is unknown for want of its kernel's log.
-fn hearsay(view: &View<'_>, rule: &Rule, subject: &Subject, verdict: &Verdict) -> Option<Evidence> {
-    let wanted = matches!(verdict, Verdict::Unknown(_)) && rule.class == Class::Risk;
-    let node = subject.node().filter(|_| wanted && rule.reads.contains(&ProbeKind::TalosDmesg))?;
-    view.by_hearsay(node, |view| match (rule.assess)(view, subject, false) {
-        Verdict::Raised(said) => {
-            Some(Evidence { text: format!("{} (from a received log line, not verified)", said.text), ..said })
+/// Returns evidence from a node's unverified log lines for a risk that is unknown because its kernel log is
+/// unavailable.
+fn unverified_evidence(
+    view: &ClusterView<'_>,
+    rule: &DiagnosisRule,
+    subject: &FindingSubject,
+    verdict: &RuleVerdict,
+) -> Option<Evidence> {
+    let applies = matches!(verdict, RuleVerdict::Unknown(_)) && rule.class == Severity::Risk;
+    let node = subject.node().filter(|_| applies && rule.probe_kinds.contains(&ProbeKind::TalosDmesg))?;
+    view.with_unverified_log(node, |view| match (rule.assess)(view, subject, false) {
+        RuleVerdict::Raised(evidence) => {
+            Some(Evidence { text: format!("{} (from a received log line, not verified)", evidence.text), ..evidence })
         }
-        Verdict::Clear | Verdict::Unknown(_) => None,
+        RuleVerdict::Clear | RuleVerdict::Unknown(_) => None,
     })
 }
 
-impl Cluster {
-    /// Judges every rule again.
-    pub(super) fn diagnose(&mut self, poll: &mut Poll) {
+impl ClusterEngine {
+    /// Re-evaluates every rule.
+    pub(super) fn diagnose(&mut self, poll: &mut PollContext) {
         let (now, first) = (poll.now, poll.batch.records.len());
-        let mut tracks = std::mem::take(&mut self.tracked);
-        for (key, tracked) in tracks.ground_up() {
-            let (rule, was_open) = (tracked.rule, tracked.latch.open_since().is_some());
-            let verdict = assess(&self.view(poll), rule, &key.subject, was_open);
+        let mut tracker = std::mem::take(&mut self.tracked);
+        for (key, tracked) in tracker.iter_mut_bottom_up() {
+            let (rule, was_open) = (tracked.rule, tracked.debouncer.open_since().is_some());
+            let verdict = evaluate_rule(&self.view(poll), rule, &key.subject, was_open);
             let timing = self.timing(rule);
-            let raised = matches!(verdict, Verdict::Raised(_)) && !was_open;
-            if raised && tracked.latch.pending_since().is_none() && rule.class.hurts() {
+            let raised = matches!(verdict, RuleVerdict::Raised(_)) && !was_open;
+            if raised && tracked.debouncer.pending_since().is_none() && rule.class.is_failure() {
                 let target = match &key.subject {
-                    Subject::Cluster => Target::Vip(self.id.clone()),
-                    Subject::Node(node) => Target::Node(self.id.clone(), node.clone()),
+                    FindingSubject::Cluster => ProbeTarget::Vip(self.id.clone()),
+                    FindingSubject::Node(node) => ProbeTarget::Node(self.id.clone(), node.clone()),
                 };
-                self.sight.bursts.raised(target, now.mono);
+                self.observed.bursts.on_rule_raised(target, now.mono);
             }
-            // Somebody has given the machine more memory. Whether that helped shows in what happens from then on.
-            let enlarged = key.subject.node().and_then(|node| self.sight.world.memory.of(node)?.enlarged());
-            enlarged.into_iter().for_each(|at| tracked.forget_before(at));
-            let hearsay = hearsay(&self.view(poll), rule, &key.subject, &verdict);
-            poll.batch.records.extend(tracked.take(key, (verdict, hearsay), timing, now));
+            // The machine was given more memory. Only what happens from then on shows whether that helped.
+            let enlarged_at = key.subject.node().and_then(|node| self.observed.store.memory.get(node)?.enlarged_at());
+            enlarged_at.into_iter().for_each(|at| tracked.forget_before(at));
+            let unverified = unverified_evidence(&self.view(poll), rule, &key.subject, &verdict);
+            poll.batch.records.extend(tracked.update(key, (verdict, unverified), timing, now));
         }
-        poll.batch.records.extend(tracks.open_early(now));
-        self.tracked = tracks;
-        for at in first..poll.batch.records.len() {
-            let Some(Record::Finding { key, opened: true, .. }) = poll.batch.records.get(at) else { continue };
-            let known = figures::of_finding(&self.view(poll), key);
-            if let Some(Record::Finding { vm, neighbour, values, .. }) = poll.batch.records.get_mut(at) {
-                (*vm, *neighbour, *values) = known;
+        poll.batch.records.extend(tracker.open_early(now));
+        self.tracked = tracker;
+        for index in first..poll.batch.records.len() {
+            let Some(JournalRecord::Finding { key, opened: true, .. }) = poll.batch.records.get(index) else {
+                continue;
+            };
+            let context = node_metrics::finding_values(&self.view(poll), key);
+            if let Some(JournalRecord::Finding {
+                vm_id: vm, busiest_guest_id: neighbour, template_vars: values, ..
+            }) = poll.batch.records.get_mut(index)
+            {
+                (*vm, *neighbour, *values) = context;
             }
         }
-        let appears = |tracked: &Tracked| tracked.rule.class.hurts() && tracked.latch.pending_since().is_some();
-        self.pace.quiet = !self.tracked.values().any(appears);
+        let is_pending_outage =
+            |tracked: &TrackedFinding| tracked.rule.class.is_failure() && tracked.debouncer.pending_since().is_some();
+        self.schedule.quiet = !self.tracked.values().any(is_pending_outage);
     }
 
-    /// The open findings, put together as incidents.
-    pub(super) fn gather(&mut self, poll: &Poll) -> Open {
-        let shown = || self.tracked.iter().filter_map(|(key, one)| Some((key, one, one.open_since()?)));
-        let signs: Vec<Sign<'_>> = shown().map(|(key, one, _)| one.sign(key)).collect();
-        let open = Open::new(
-            shown().map(|(key, _, since)| (key.clone(), since)).collect(),
-            self.tracked.doubted().map(|(key, hides)| (key.clone(), hides.cloned())).collect(),
-            shown().filter(|(_, one, _)| one.is_passing()).map(|(key, ..)| key.clone()).collect(),
+    /// Collects the open findings and groups them into incidents.
+    pub(super) fn collect_open_findings(&mut self, poll: &PollContext) -> FindingGraph {
+        let open_entries =
+            || self.tracked.iter().filter_map(|(key, tracked)| Some((key, tracked, tracked.open_since()?)));
+        let causal_nodes: Vec<CausalNode<'_>> =
+            open_entries().map(|(key, tracked, _)| tracked.causal_node(key)).collect();
+        let open = FindingGraph::new(
+            open_entries().map(|(key, _, since)| (key.clone(), since)).collect(),
+            self.tracked.contradicted().map(|(key, hides)| (key.clone(), hides.cloned())).collect(),
+            open_entries().filter(|(_, tracked, _)| tracked.is_transient()).map(|(key, ..)| key.clone()).collect(),
         );
-        let places = Places { nodes: self.settings.nodes.len(), vip_waits_for: self.view(poll).vip_waits_for() };
-        let open = open.linked(&signs, places);
-        for (key, tracked) in self.tracked.ground_up().filter(|(_, one)| one.open_since().is_some()) {
+        let topology = ClusterTopology {
+            node_count: self.settings.nodes.len(),
+            blamed_vip_holder: self.view(poll).node_blocking_vip(),
+        };
+        let open = open.with_links(&causal_nodes, topology);
+        for (key, tracked) in self.tracked.iter_mut_bottom_up().filter(|(_, tracked)| tracked.open_since().is_some()) {
             tracked.causes.extend(open.causes(key).iter().cloned());
         }
-        let act =
-            self.runs.current.as_ref().filter(|run| run.has_acted()).map(|run| Act { run: &run.id, since: run.asked });
-        self.incidents.gather(&open, act, poll.now.mono);
+        let active_run = self
+            .runs
+            .current
+            .as_ref()
+            .filter(|run| run.has_acted())
+            .map(|run| SuspectStep { run: &run.id, since: run.preflight_at });
+        self.incidents.group_findings(&open, active_run, poll.now.mono);
         open
     }
 
-    /// The findings as people see them: the open ones, and as risks those that keep returning.
-    pub(super) fn findings(&self, open: &Open, now: Now) -> Vec<status::Finding> {
-        let finding = |(key, tracked): (&FindingKey, &Tracked)| {
+    /// Returns the findings for the status: the open ones, and recurring ones as risks.
+    pub(super) fn status_findings(&self, open: &FindingGraph, now: ClockReading) -> Vec<status::Finding> {
+        let finding = |(key, tracked): (&FindingKey, &TrackedFinding)| {
             let (class, text, explained_by) = match tracked.open_since() {
-                Some(_) => (tracked.rule.class, tracked.evidence(), open.nearest(key)),
+                Some(_) => (tracked.rule.class, tracked.evidence(), open.direct_causes(key)),
                 None => {
-                    let text = tracked.returns(now.mono)?;
+                    let text = tracked.recurrence_text(now.mono)?;
                     (
-                        Class::Risk,
+                        Severity::Risk,
                         text,
                         tracked.causes.iter().filter(|cause| open.contains_key(cause)).cloned().collect(),
                     )
@@ -120,7 +149,7 @@ impl Cluster {
                 layer: tracked.rule.layer(),
                 class,
                 since: tracked.since,
-                last_seen: tracked.last_seen().map(|seen| seen.wall),
+                last_seen: tracked.last_seen().map(|time| time.wall),
                 text,
                 explained_by,
             })
@@ -128,18 +157,23 @@ impl Cluster {
         self.tracked.iter().filter_map(finding).collect()
     }
 
-    /// The nodes that share this root: they are most of all, it began on them together, and nothing has explained it.
-    pub(super) fn shared(&self, root: &FindingKey, open: &Open) -> Option<Shared> {
-        let rule = self.tracked.get(root).filter(|one| one.rule.class.hurts())?.rule;
+    /// Returns the nodes that share this root cause, if they are a majority, it began on them together, and nothing
+    /// explains it.
+    pub(super) fn shared_fault(&self, root: &FindingKey, open: &FindingGraph) -> Option<SharedFault> {
+        let rule = self.tracked.get(root).filter(|tracked| tracked.rule.class.is_failure())?.rule;
         let began = |key: &FindingKey| {
-            let own = self.tracked.get(key).is_some_and(|one| one.causes.is_empty() && !one.is_passing());
-            open.began(key).filter(|_| own && key.subject != Subject::Cluster)
+            let is_root =
+                self.tracked.get(key).is_some_and(|tracked| tracked.causes.is_empty() && !tracked.is_transient());
+            open.onset(key).filter(|_| is_root && key.subject != FindingSubject::Cluster)
         };
         let first = began(root)?;
-        let alike = self.settings.nodes.iter().filter_map(|node| Some((node, began(&rule.about(node))?.apart(first))));
-        let (nodes, apart): (Vec<_>, Vec<_>) =
-            alike.filter(|(_, apart)| *apart <= SHARED_WITHIN).map(|(node, apart)| (node.clone(), apart)).unzip();
-        let most = nodes.len() > 1 && nodes.len() * 2 > self.settings.nodes.len();
-        most.then(|| Shared { nodes, within: apart.into_iter().max().unwrap_or_default() })
+        let offsets =
+            self.settings.nodes.iter().filter_map(|node| Some((node, began(&rule.finding_key(node))?.abs_diff(first))));
+        let (nodes, apart): (Vec<_>, Vec<_>) = offsets
+            .filter(|(_, apart)| *apart <= SHARED_FAULT_WINDOW)
+            .map(|(node, apart)| (node.clone(), apart))
+            .unzip();
+        let is_majority = nodes.len() > 1 && nodes.len() * 2 > self.settings.nodes.len();
+        is_majority.then(|| SharedFault { nodes, onset_window: apart.into_iter().max().unwrap_or_default() })
     }
 }

@@ -1,133 +1,147 @@
 //! Escalations: which playbook failed on which node, and which one follows.
 //!
-//! A playbook can name the next level of its escalation (`on-failure`). When its verification fails, that playbook may
-//! run: it is judged by every guard and limit again. The failed playbook waits for the next level if that one is armed.
-//! When the last level has failed, no level runs on that node until a person acknowledges it (`defib ack`). A playbook
-//! that changes nothing runs once on a node.
+//! A playbook can name the next level of its escalation (`on-failure`). When its verification fails, the next level may
+//! run, subject to every guard and limit. The failed playbook yields to the next level if that level is allowed. Once
+//! the last level has failed, no level runs on that node until an operator acknowledges it (`defib ack`). A read-only
+//! playbook runs once per node.
 //!
-//! All of this ends when the finding closes, or with the acknowledgement. It survives a restart of defib, because the
-//! journal says how each run ended. Left out: a playbook without an escalation. It runs again as often as its limits
-//! allow.
+//! This state ends when the finding closes or is acknowledged. It survives a restart of defib because the journal
+//! records how each run ended. A playbook without an escalation runs again as often as its limits allow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::blocker::{Blocker, UnblockCondition};
 use crate::finding::FindingKey;
-use crate::hold::{Hold, Lift};
 use crate::observation::NodeName;
 use crate::playbook::Playbook;
 use crate::reason::reason;
-use crate::record::Left;
+use crate::record::UnresolvedFindings;
 
-/// Which playbook failed on which node, and the findings that it left open: at most one entry a playbook and node.
+/// The failed playbooks per node, with the findings that each left open.
 #[derive(Debug, Default)]
-pub(crate) struct Escalations {
+pub(crate) struct EscalationTracker {
     failed: BTreeMap<(String, NodeName), BTreeSet<FindingKey>>,
-    /// What an earlier process left, until one of its findings is seen to be open.
-    remembered: BTreeMap<(String, NodeName), BTreeSet<FindingKey>>,
+    /// Failures from an earlier process, held here until one of their findings is seen open.
+    restored: BTreeMap<(String, NodeName), BTreeSet<FindingKey>>,
 }
 
-/// Whether it is a playbook's turn.
-pub(crate) enum Turn {
-    /// Yes.
-    Its,
-    /// It follows another playbook, which has not failed: nothing calls for it.
-    NotYet(Hold),
-    /// It has failed. The block says what follows.
-    Over(Hold),
+/// A playbook's position in its escalation.
+pub(crate) enum EscalationTurn {
+    Eligible,
+    /// The playbook follows another one that has not failed.
+    NotReached(Blocker),
+    /// The playbook has already run. The blocker says what comes next.
+    Finished(Blocker),
 }
 
-impl Escalations {
-    /// Begins with what earlier processes left.
-    pub(crate) fn restored(left: Vec<Left>) -> Escalations {
-        let remembered = left.into_iter().map(|left| ((left.playbook, left.node), left.findings)).collect();
-        Escalations { failed: BTreeMap::new(), remembered }
+impl EscalationTracker {
+    /// Creates a tracker with the failures from earlier processes.
+    pub(crate) fn restored(unresolved: Vec<UnresolvedFindings>) -> EscalationTracker {
+        let remembered = unresolved
+            .into_iter()
+            .map(|unresolved| ((unresolved.playbook, unresolved.node), unresolved.findings))
+            .collect();
+        EscalationTracker { failed: BTreeMap::new(), restored: remembered }
     }
 
-    /// Nothing that was seen counts any more. What failed is kept as after a restart of defib.
-    pub(crate) fn begin_anew(&mut self) {
-        self.remembered.append(&mut self.failed);
+    /// Treats all failures as restored, as after a restart of defib, because the observations were discarded.
+    pub(crate) fn reset_to_restored(&mut self) {
+        self.restored.append(&mut self.failed);
     }
 
-    /// Notes that a verification failed, and returns what it left open.
-    pub(crate) fn fail(&mut self, playbook: &Playbook, node: &NodeName) -> Left {
-        self.leave(playbook, node, playbook.verify.keys(node).collect())
+    /// Records a failed verification and returns the findings left open.
+    pub(crate) fn record_failure(&mut self, playbook: &Playbook, node: &NodeName) -> UnresolvedFindings {
+        self.record_unresolved(playbook, node, playbook.verify.finding_keys(node).collect())
     }
 
-    /// Notes that a playbook that changes nothing has run, and returns the finding that it answered.
-    pub(crate) fn reported(&mut self, playbook: &Playbook, node: &NodeName) -> Left {
-        self.leave(playbook, node, BTreeSet::from([playbook.when.finding.about(node)]))
+    /// Records that a read-only playbook has run and returns the finding that triggered it.
+    pub(crate) fn record_read_only_run(&mut self, playbook: &Playbook, node: &NodeName) -> UnresolvedFindings {
+        self.record_unresolved(playbook, node, BTreeSet::from([playbook.trigger.finding.finding_key(node)]))
     }
 
-    fn leave(&mut self, playbook: &Playbook, node: &NodeName, findings: BTreeSet<FindingKey>) -> Left {
+    fn record_unresolved(
+        &mut self,
+        playbook: &Playbook,
+        node: &NodeName,
+        findings: BTreeSet<FindingKey>,
+    ) -> UnresolvedFindings {
         self.failed.insert((playbook.name.clone(), node.clone()), findings.clone());
-        Left { playbook: playbook.name.clone(), node: node.clone(), findings }
+        UnresolvedFindings { playbook: playbook.name.clone(), node: node.clone(), findings }
     }
 
-    /// Forgets what has closed. What an earlier process left is also kept while one of its findings `may_last`, because
-    /// this process may not have seen it yet.
-    pub(crate) fn keep_open(&mut self, open: impl Fn(&FindingKey) -> bool, may_last: impl Fn(&FindingKey) -> bool) {
-        self.remembered.retain(|key, left| {
-            let seen = left.iter().any(&open);
-            if seen {
-                self.failed.entry(key.clone()).or_insert_with(|| left.clone());
+    /// Drops the entries whose findings have closed. A restored entry is also kept while `may_last` holds for one of
+    /// its findings, because this process may not have observed it yet.
+    pub(crate) fn retain_open(
+        &mut self,
+        is_open: impl Fn(&FindingKey) -> bool,
+        may_last: impl Fn(&FindingKey) -> bool,
+    ) {
+        self.restored.retain(|key, findings| {
+            let is_seen_open = findings.iter().any(&is_open);
+            if is_seen_open {
+                self.failed.entry(key.clone()).or_insert_with(|| findings.clone());
             }
-            !seen && left.iter().any(&may_last)
+            !is_seen_open && findings.iter().any(&may_last)
         });
-        self.failed.retain(|_, left| left.iter().any(&open));
+        self.failed.retain(|_, findings| findings.iter().any(&is_open));
     }
 
-    /// A person has acknowledged an escalation on a node; false if none of its levels had failed there.
+    /// Acknowledges an escalation on a node. Returns `false` if none of its levels had failed there.
     pub(crate) fn acknowledge(&mut self, playbook: &Playbook, node: &NodeName) -> bool {
-        let count = |escalations: &Escalations| escalations.failed.len() + escalations.remembered.len();
+        let count = |escalations: &EscalationTracker| escalations.failed.len() + escalations.restored.len();
         let before = count(self);
-        let answered = playbook.when.finding.about(node);
-        for left in [&mut self.failed, &mut self.remembered] {
-            left.retain(|(_, patient), left| patient != node || !left.contains(&answered));
+        let trigger = playbook.trigger.finding.finding_key(node);
+        for entries in [&mut self.failed, &mut self.restored] {
+            entries.retain(|(_, target_node), findings| target_node != node || !findings.contains(&trigger));
         }
         count(self) < before
     }
 
-    /// Whether it is this playbook's turn on this node; `armed` says which playbooks may run at all.
+    /// Returns this playbook's position in its escalation on this node. `is_allowed` tells whether a playbook is
+    /// allowed.
     pub(crate) fn turn(
         &self,
         playbooks: &[Arc<Playbook>],
         playbook: &Playbook,
         node: &NodeName,
-        armed: impl Fn(&str) -> bool,
-    ) -> Turn {
+        is_allowed: impl Fn(&str) -> bool,
+    ) -> EscalationTurn {
         let failed = |name: &str| self.failed.contains_key(&(name.to_owned(), node.clone()));
         let name = playbook.name.as_str();
-        let mut below = playbooks.iter().filter(|one| one.on_failure.as_deref() == Some(name)).peekable();
-        let lowest = below.peek().map(|one| one.name.clone());
-        if let Some(lower) = lowest.as_deref().filter(|_| !below.any(|one| failed(&one.name))) {
-            return Turn::NotYet(Hold::when(
-                reason!("it runs only after {lower} has failed on {node}", lower, node),
-                Lift::Patient,
+        let mut predecessors =
+            playbooks.iter().filter(|candidate| candidate.on_failure.as_deref() == Some(name)).peekable();
+        let first_predecessor = predecessors.peek().map(|candidate| candidate.name.clone());
+        if let Some(previous) =
+            first_predecessor.as_deref().filter(|_| !predecessors.any(|candidate| failed(&candidate.name)))
+        {
+            return EscalationTurn::NotReached(Blocker::not_triggered(
+                reason!("it runs only after {lower} has failed on {node}", lower = previous, node),
+                UnblockCondition::NodeStateChange,
             ));
         }
         if !failed(name) {
-            return Turn::Its;
+            return EscalationTurn::Eligible;
         }
-        if playbook.only_tells() {
-            let finding = playbook.when.finding.name;
+        if playbook.is_read_only() {
+            let finding = playbook.trigger.finding.name;
             let reason = reason!("done: the logs of {node} are saved", node);
-            return Turn::Over(Hold::when(reason, Lift::Clears(finding)));
+            return EscalationTurn::Finished(Blocker::not_triggered(reason, UnblockCondition::FindingCloses(finding)));
         }
         let exhausted = || {
             let reason = reason!("{name} did not help on {node}, and there is no stronger playbook", name, node);
-            Turn::Over(Hold::when(reason, Lift::Ack))
+            EscalationTurn::Finished(Blocker::not_triggered(reason, UnblockCondition::Ack))
         };
-        match playbook.on_failure.as_deref().filter(|next| playbooks.iter().any(|one| one.name == *next)) {
-            // The next level is not armed, so it is as if there were none.
-            Some(next) if !armed(next) => Turn::Its,
+        match playbook.on_failure.as_deref().filter(|next| playbooks.iter().any(|candidate| candidate.name == *next)) {
+            // A next level that is not allowed is treated as absent.
+            Some(next) if !is_allowed(next) => EscalationTurn::Eligible,
             Some(next) if failed(next) => exhausted(),
-            Some(next) => Turn::Over(Hold::when(
+            Some(next) => EscalationTurn::Finished(Blocker::not_triggered(
                 reason!("{name} did not help on {node}. Next: {next}", name, node, next),
-                Lift::Patient,
+                UnblockCondition::NodeStateChange,
             )),
-            None if lowest.is_some() => exhausted(),
-            None => Turn::Its,
+            None if first_predecessor.is_some() => exhausted(),
+            None => EscalationTurn::Eligible,
         }
     }
 }

@@ -2,40 +2,40 @@
 
 use std::time::Duration;
 
-use crate::status::{OutagePeriod, Status};
-use crate::time::{Tick, UnixMs};
+use crate::status::{ClusterStatus, OutagePeriod};
+use crate::time::{MonotonicTime, UnixMs};
 
 /// An outage that has ended is shown for this long.
-const SHOWN_FOR: Duration = Duration::from_secs(3_600);
+const RETENTION: Duration = Duration::from_secs(3_600);
 
 #[derive(Default)]
 pub(super) struct OutageTracker {
     newest: Option<OutagePeriod>,
     /// When the last outage ended, or defib was last cut off. No later outage began before that.
-    boundary: Option<(UnixMs, Tick)>,
+    boundary: Option<(UnixMs, MonotonicTime)>,
 }
 
 impl OutageTracker {
-    /// Takes the next status, and returns the current outage or a recent one.
-    pub(super) fn update(&mut self, status: &Status) -> Option<OutagePeriod> {
+    /// Updates the tracker from the next status and returns the current or a recent outage.
+    pub(super) fn update(&mut self, status: &ClusterStatus) -> Option<OutagePeriod> {
         let now = status.now;
-        let ongoing = self.newest.filter(|outage| outage.ended.is_none());
+        let ongoing = self.newest.filter(|outage| outage.ended_at.is_none());
         match (status.outage_evidence_since(), ongoing) {
             // The start is fixed here: the findings that make up an outage change while it lasts.
             (Some(since), None) => {
                 let began = self.boundary.map_or(since, |(boundary, _)| since.max(boundary)).min(now.wall);
-                self.newest = Some(OutagePeriod { began, ended: None });
+                self.newest = Some(OutagePeriod { started_at: began, ended_at: None });
             }
-            // What defib saw just before it knew that it was cut off was no outage.
-            (None, _) if status.cut_off => {
+            // What defib observed just before it noticed being cut off was not an outage.
+            (None, _) if status.self_isolated => {
                 self.newest = self.newest.filter(|_| ongoing.is_none());
                 self.boundary = Some((now.wall, now.mono));
             }
             (None, Some(outage)) => {
-                self.newest = Some(OutagePeriod { ended: Some(now.wall), ..outage });
+                self.newest = Some(OutagePeriod { ended_at: Some(now.wall), ..outage });
                 self.boundary = Some((now.wall, now.mono));
             }
-            (None, None) if self.boundary.is_some_and(|(_, at)| now.mono.since(at) > SHOWN_FOR) => self.newest = None,
+            (None, None) if self.boundary.is_some_and(|(_, at)| now.mono.since(at) > RETENTION) => self.newest = None,
             _ => {}
         }
         self.newest

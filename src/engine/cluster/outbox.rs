@@ -1,70 +1,77 @@
-//! What a cluster has for the journal, and what the journal still owes it.
+//! Buffers a cluster's journal records and tracks the batches that are not acknowledged yet.
 //!
-//! Left out: what follows if the journal refuses a batch (`Cluster::stored`).
+//! `ClusterEngine::on_batch_stored` handles a rejected batch.
 
 use std::time::Duration;
 
-use crate::harm::Harm;
 use crate::observation::ClusterId;
-use crate::record::{Batch, Outcome, Record, StepId};
-use crate::time::{Tick, UnixMs};
+use crate::record::{JournalBatch, JournalRecord, StepId, StepOutcome};
+use crate::regression::Regression;
+use crate::time::{MonotonicTime, UnixMs};
 
-/// If a batch is not answered within this time, the journal does not answer.
-const STORED_WITHIN: Duration = Duration::from_secs(5);
+/// The journal counts as unresponsive if it does not acknowledge a batch within this time.
+const JOURNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(super) struct Outbox {
-    /// What events brought, for the next batch.
-    pub(super) records: Vec<Record>,
-    pub(super) outcomes: Vec<(StepId, Outcome)>,
-    /// The number of the newest batch that was sent.
-    last: u64,
+pub(super) struct JournalOutbox {
+    /// Records from events, for the next batch.
+    pub(super) records: Vec<JournalRecord>,
+    pub(super) outcomes: Vec<(StepId, StepOutcome)>,
+    /// The ID of the last batch sent.
+    last_batch: u64,
     /// The batch that records a harm, until it is durable.
-    harm_in: Option<u64>,
-    /// Since when the journal owes an answer to a batch.
-    owed_since: Option<Tick>,
-    /// The journal refused the last batch, or did not answer.
-    fails: bool,
+    harm_batch: Option<u64>,
+    /// Since when a batch has been waiting for acknowledgement.
+    unacked_since: Option<MonotonicTime>,
+    /// The journal rejected the last batch or did not respond.
+    is_failing: bool,
 }
 
-impl Outbox {
-    pub(super) fn journal_answers(&self) -> bool {
-        !self.fails
+impl JournalOutbox {
+    pub(super) fn is_journal_available(&self) -> bool {
+        !self.is_failing
     }
 
-    /// The next batch, with what events have brought since the last one.
-    pub(super) fn begin(&mut self, cluster: ClusterId, at: UnixMs) -> Batch {
+    /// Starts the next batch with the records and outcomes buffered since the last one.
+    pub(super) fn begin_batch(&mut self, cluster: ClusterId, at: UnixMs) -> JournalBatch {
         let (outcomes, records) = (std::mem::take(&mut self.outcomes), std::mem::take(&mut self.records));
-        Batch { id: self.last + 1, cluster, at, outcomes, records, intents: Vec::new() }
+        JournalBatch { id: self.last_batch + 1, cluster, timestamp: at, outcomes, records, intents: Vec::new() }
     }
 
-    /// Notes that the journal gets this batch; `None`: it is empty.
-    pub(super) fn send(&mut self, batch: Batch, now: Tick) -> Option<Batch> {
+    /// Marks the batch as sent and returns it, or returns `None` if it is empty.
+    pub(super) fn send(&mut self, batch: JournalBatch, now: MonotonicTime) -> Option<JournalBatch> {
         if batch.is_empty() {
             return None;
         }
-        self.last = batch.id;
-        if batch.records.iter().any(|record| matches!(record, Record::Harm(_))) {
-            self.harm_in = Some(batch.id);
+        self.last_batch = batch.id;
+        if batch.records.iter().any(|record| matches!(record, JournalRecord::Harm(_))) {
+            self.harm_batch = Some(batch.id);
         }
-        self.owed_since.get_or_insert(now);
+        self.unacked_since.get_or_insert(now);
         Some(batch)
     }
 
-    /// Takes the journal's answer to a batch. `harm`: the one that is in force.
-    pub(super) fn stored(&mut self, batch: u64, is_durable: bool, harm: Option<&Harm>, now: Tick) {
-        self.fails = !is_durable;
-        if self.harm_in.take_if(|sent| *sent <= batch && is_durable).is_some_and(|sent| sent < batch) {
-            // The journal refused the batch with the harm. It is recorded again, because the next process must know it.
-            self.records.extend(harm.cloned().map(Record::Harm));
+    /// Handles the journal's response to a batch. `harm` is the currently unacknowledged harm.
+    pub(super) fn on_batch_stored(
+        &mut self,
+        batch: u64,
+        is_durable: bool,
+        harm: Option<&Regression>,
+        now: MonotonicTime,
+    ) {
+        self.is_failing = !is_durable;
+        if self.harm_batch.take_if(|sent| *sent <= batch && is_durable).is_some_and(|sent| sent < batch) {
+            // The journal rejected the batch with the harm. Record it again, because the next process must know about
+            // it.
+            self.records.extend(harm.cloned().map(JournalRecord::Harm));
         }
-        self.owed_since = (batch < self.last).then_some(now);
+        self.unacked_since = (batch < self.last_batch).then_some(now);
     }
 
-    /// Whether an answer is overdue. Then the journal counts as failing until it answers.
-    pub(super) fn gives_up(&mut self, now: Tick) -> bool {
-        let overdue = self.owed_since.is_some_and(|since| now.since(since) > STORED_WITHIN);
-        self.fails |= overdue;
+    /// Returns whether an acknowledgement is overdue. If so, the journal counts as failing until it responds.
+    pub(super) fn check_timeout(&mut self, now: MonotonicTime) -> bool {
+        let overdue = self.unacked_since.is_some_and(|since| now.since(since) > JOURNAL_TIMEOUT);
+        self.is_failing |= overdue;
         overdue
     }
 }

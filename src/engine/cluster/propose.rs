@@ -1,160 +1,185 @@
-//! Mode `ask`: if only an operator's approval is missing for a run, defib proposes that run, and starts it if the
-//! approval comes in time.
+//! Mode `ask`: if a run lacks only an operator's approval, defib proposes it and starts it if the approval comes in
+//! time.
 //!
 //! A cluster has one proposal at a time: the first run in the order in which defib would choose. A proposal reserves
-//! nothing and blocks nothing. If somebody starts another recovery meanwhile, that one runs; if it is the same one, the
-//! proposal ends. An approval is good once, for the run that it names, while that waits. Then defib judges every guard
-//! and limit again on fresh probes, as for any run. A pause that came after the proposal blocks it. Left out: how
-//! operators hear of a proposal (the journal's story, the status).
+//! and blocks nothing. Another recovery that is started meanwhile runs; if it is the same one, the proposal ends. An
+//! approval is valid once, for the run that it names, while that is pending. Every guard and limit is then evaluated
+//! again on fresh probes, as for any run. A pause that began after the proposal blocks it. Operators learn of a
+//! proposal through the journal and the status.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::decide::Judged;
-use super::run::Run;
-use super::{Cluster, Poll};
-use crate::command::{Person, Preview, Recover, Reply};
-use crate::hold::Lift;
+use super::decide::PlaybookEvaluation;
+use super::run::ActiveRun;
+use super::{ClusterEngine, PollContext};
+use crate::blocker::UnblockCondition;
+use crate::command::{CommandReply, OperatorRequest, RecoveryPreview, RecoveryRequest};
 use crate::observation::NodeName;
-use crate::record::{Order, Record, RunEnd};
-use crate::settings::Mode;
+use crate::record::{JournalRecord, RecordedCommand, RunOutcome};
+use crate::settings::OperatingMode;
 use crate::status;
-use crate::time::{Human, Now, Tick};
+use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
-/// How long a proposal waits.
-const PROPOSED_FOR: Duration = Duration::from_secs(30 * 60);
+/// How long a proposal waits for approval.
+const PROPOSAL_TTL: Duration = Duration::from_secs(30 * 60);
 
-/// After a proposal that nobody approved, the same is not proposed again for this long.
-const QUIET_FOR: Duration = Duration::from_secs(60 * 60);
+/// An expired proposal is not repeated for this long.
+const PROPOSAL_COOLDOWN: Duration = Duration::from_secs(60 * 60);
 
-/// The current proposal, and what is not proposed again for a while: at most one entry a playbook and node.
+/// The current proposal, and the cooldown of expired proposals per playbook and node.
 #[derive(Default)]
-pub(super) struct Proposals {
-    current: Option<Proposal>,
-    quiet: BTreeMap<(String, NodeName), Tick>,
+pub(super) struct ProposalState {
+    current: Option<PendingProposal>,
+    cooldowns: BTreeMap<(String, NodeName), MonotonicTime>,
 }
 
 #[derive(Clone)]
-struct Proposal {
+struct PendingProposal {
     run: String,
     playbook: String,
     node: NodeName,
-    since: Tick,
-    until: Tick,
+    since: MonotonicTime,
+    until: MonotonicTime,
 }
 
-impl Cluster {
-    /// Proposes the first case that only lacks an approval. Ends a proposal whose time or reason is over, or that
-    /// another case comes before: advice that nobody answers must not hide the repair of an outage.
-    pub(super) fn propose(&mut self, judged: &[Judged], poll: &mut Poll) {
+impl ClusterEngine {
+    /// Proposes the first evaluation that lacks only an approval. Withdraws a proposal that has expired, is no longer
+    /// triggered or is outranked: an unanswered suggestion must not hide the repair of an outage.
+    pub(super) fn propose(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
         let now = poll.now;
         if let Some(proposal) = &self.runs.proposals.current {
-            let case = |one: &Judged| one.playbook.name == proposal.playbook && one.node == proposal.node;
-            let free = |one: &Judged| self.may_be_proposed(one, now);
-            let why = match (judged.iter().position(case), judged.iter().position(free)) {
+            let is_proposed = |evaluation: &PlaybookEvaluation| {
+                evaluation.playbook.name == proposal.playbook && evaluation.node == proposal.node
+            };
+            let is_eligible = |evaluation: &PlaybookEvaluation| self.may_be_proposed(evaluation, now);
+            let reason = match (evaluations.iter().position(is_proposed), evaluations.iter().position(is_eligible)) {
                 (None, _) => "what called for it is gone".to_owned(),
-                _ if now.mono >= proposal.until => format!("nobody approved it within {}", Human(PROPOSED_FOR)),
-                (Some(place), Some(first)) if first < place => "a more urgent repair is proposed instead".to_owned(),
+                _ if now.mono >= proposal.until => format!("nobody approved it within {}", HumanDuration(PROPOSAL_TTL)),
+                (Some(position), Some(first)) if first < position => {
+                    "a more urgent repair is proposed instead".to_owned()
+                }
                 _ => return,
             };
             let key = (proposal.playbook.clone(), proposal.node.clone());
-            let text = format!("nothing was reserved or started: {why}");
-            poll.batch.records.push(Record::Run {
+            let text = format!("nothing was reserved or started: {reason}");
+            poll.batch.records.push(JournalRecord::Run {
                 run: proposal.run.clone(),
-                state: RunEnd::Withdrawn,
+                state: RunOutcome::Withdrawn,
                 text,
-                left: None,
+                unresolved: None,
             });
             if now.mono >= proposal.until {
-                self.runs.proposals.quiet.insert(key, now.mono + QUIET_FOR);
+                self.runs.proposals.cooldowns.insert(key, now.mono + PROPOSAL_COOLDOWN);
             }
             self.runs.proposals.current = None;
         }
-        self.runs.proposals.quiet.retain(|_, until| *until > now.mono);
-        let Some(chosen) = judged.iter().find(|one| self.may_be_proposed(one, now)) else { return };
+        self.runs.proposals.cooldowns.retain(|_, until| *until > now.mono);
+        let Some(chosen) = evaluations.iter().find(|evaluation| self.may_be_proposed(evaluation, now)) else { return };
         let (playbook, node) = (chosen.playbook.name.clone(), chosen.node.clone());
-        let run = self.next_run();
-        let (waits, warning) = (Human(PROPOSED_FOR), chosen.playbook.proof.warning());
-        // People read the rows of all clusters together, so the command names its cluster.
+        let run = self.next_run_id();
+        let (ttl, warning) = (HumanDuration(PROPOSAL_TTL), chosen.playbook.proof.warning());
+        // Operators read the rows of all clusters together, so the command names its cluster.
         let command = format!("defib approve {run} --cluster {}", self.id);
-        let text = format!("proposed for {waits}; it starts when a person approves it: {command}{warning}");
-        let announced = Record::Announced { run: run.clone(), playbook: playbook.clone(), node: node.clone(), text };
+        let text = format!("proposed for {ttl}; it starts when a person approves it: {command}{warning}");
+        let announced =
+            JournalRecord::Announced { run: run.clone(), playbook: playbook.clone(), node: node.clone(), text };
         poll.batch.records.push(announced);
-        let (since, until) = (now.mono, now.mono + PROPOSED_FOR);
-        self.runs.proposals.current = Some(Proposal { run, playbook, node, since, until });
+        let (since, until) = (now.mono, now.mono + PROPOSAL_TTL);
+        self.runs.proposals.current = Some(PendingProposal { run, playbook, node, since, until });
     }
 
-    /// Ends a proposal that the settings no longer allow: nobody can approve it then.
-    pub(super) fn end_proposal_that_is_not_allowed(&mut self) {
-        let allowed = |one: &Proposal| self.policy.mode == Mode::Ask && self.settings.armed.contains(&one.playbook);
-        if let Some(over) = self.runs.proposals.current.take_if(|one| !allowed(one)) {
+    /// Withdraws a proposal that the settings no longer allow, because it cannot be approved.
+    pub(super) fn withdraw_disallowed_proposal(&mut self) {
+        let allowed = |proposal: &PendingProposal| {
+            self.policy.mode == OperatingMode::Ask && self.settings.allowed_playbooks.contains(&proposal.playbook)
+        };
+        if let Some(withdrawn) = self.runs.proposals.current.take_if(|proposal| !allowed(proposal)) {
             let text = "nothing was reserved or started: the configuration no longer proposes it".to_owned();
-            self.outbox.records.push(Record::Run { run: over.run, state: RunEnd::Withdrawn, text, left: None });
+            self.outbox.records.push(JournalRecord::Run {
+                run: withdrawn.run,
+                state: RunOutcome::Withdrawn,
+                text,
+                unresolved: None,
+            });
         }
     }
 
-    /// Only an approval is missing for it, and no proposal of the same has run out lately.
-    fn may_be_proposed(&self, one: &Judged, now: Now) -> bool {
-        let quiet = self.runs.proposals.quiet.get(&(one.playbook.name.clone(), one.node.clone()));
-        quiet.is_none_or(|until| *until <= now.mono)
-            && matches!(one.judgement.holds.as_slice(), [hold] if hold.lifts == Lift::Approval)
+    /// Whether only an approval is missing and no identical proposal has expired recently.
+    fn may_be_proposed(&self, evaluation: &PlaybookEvaluation, now: ClockReading) -> bool {
+        let cooldown = self.runs.proposals.cooldowns.get(&(evaluation.playbook.name.clone(), evaluation.node.clone()));
+        cooldown.is_none_or(|until| *until <= now.mono)
+            && matches!(evaluation.check_results.blockers.as_slice(), [blocker] if blocker.unblock_condition == UnblockCondition::Approval)
     }
 
-    /// A run begins that does what is proposed, so nobody needs to approve the proposal any more.
-    pub(super) fn no_longer_proposed(&mut self, run: &Run, poll: &mut Poll) {
-        if let Some(same) = self.runs.proposals.current.take_if(|one| run.is_for(&one.playbook, &one.node)) {
+    /// Withdraws the proposal if `run` does the same.
+    pub(super) fn withdraw_superseded_proposal(&mut self, run: &ActiveRun, poll: &mut PollContext) {
+        if let Some(same) =
+            self.runs.proposals.current.take_if(|proposal| run.is_for(&proposal.playbook, &proposal.node))
+        {
             let text = format!("nothing was reserved or started: {} does the same", run.id);
-            poll.batch.records.push(Record::Run { run: same.run, state: RunEnd::Withdrawn, text, left: None });
+            poll.batch.records.push(JournalRecord::Run {
+                run: same.run,
+                state: RunOutcome::Withdrawn,
+                text,
+                unresolved: None,
+            });
         }
     }
 
-    /// What waits for an approval.
-    pub(super) fn proposed(&self, now: Now) -> Option<status::Proposed> {
-        let proposal = self.runs.proposals.current.as_ref().filter(|one| now.mono < one.until)?;
-        Some(status::Proposed {
+    /// Returns the proposal that is waiting for approval.
+    pub(super) fn proposal_status(&self, now: ClockReading) -> Option<status::ProposedRun> {
+        let proposal = self.runs.proposals.current.as_ref().filter(|proposal| now.mono < proposal.until)?;
+        Some(status::ProposedRun {
             run: proposal.run.clone(),
             playbook: proposal.playbook.clone(),
             node: proposal.node.clone(),
-            until: now.wall.after(proposal.until.since(now.mono)),
+            expires_at: now.wall.after(proposal.until.since(now.mono)),
         })
     }
 
-    /// An operator approves a proposal; none: the answer waits for the batch.
-    pub(super) fn approve(&mut self, id: u64, run: &str, by: String, poll: &mut Poll) -> Option<Reply> {
-        // A second approval is for the same run.
-        if self.runs.current.as_ref().is_some_and(|under_way| under_way.id == run) {
-            return Some(Reply::Started { run: run.to_owned() });
+    /// Approves a proposal. Returns `None` if the reply is deferred until the batch is durable.
+    pub(super) fn approve(&mut self, id: u64, run: &str, by: String, poll: &mut PollContext) -> Option<CommandReply> {
+        // A repeated approval gets the same run.
+        if self.runs.current.as_ref().is_some_and(|current| current.id == run) {
+            return Some(CommandReply::Started { run: run.to_owned() });
         }
-        let waiting = |one: &&Proposal| one.run == run && poll.now.mono < one.until;
-        let Some(proposal) = self.runs.proposals.current.as_ref().filter(waiting).cloned() else {
+        let is_pending = |proposal: &&PendingProposal| proposal.run == run && poll.now.mono < proposal.until;
+        let Some(proposal) = self.runs.proposals.current.as_ref().filter(is_pending).cloned() else {
             let text = format!("{run} does not wait for an approval: it is over, or was never proposed");
-            return Some(Reply::Refused(text));
+            return Some(CommandReply::Refused(text));
         };
         let (waive_for, pass_limits, by_name) = (false, false, false);
-        let person = Person { by: by.clone(), since: proposal.since, waive_for, pass_limits, by_name };
-        let wish = Recover {
+        let operator = OperatorRequest {
+            by: by.clone(),
+            requested_at: proposal.since,
+            waive_for,
+            pass_limits,
+            is_explicit: by_name,
+        };
+        let request = RecoveryRequest {
             cluster: self.id.clone(),
             playbook: Some(proposal.playbook.clone()),
             node: Some(proposal.node.clone()),
-            ..Recover::default()
+            ..RecoveryRequest::default()
         };
-        let wished = self.wished(&wish, &person, poll);
-        let Some(chosen) = wished.first().filter(|one| one.plan.would()) else {
-            let plans = wished.into_iter().map(|one| one.plan).collect();
-            return Some(Reply::Held(Preview { cluster: self.id.clone(), plans }));
+        let candidates = self.recovery_candidates(&request, &operator, poll);
+        let Some(chosen) = candidates.first().filter(|candidate| candidate.plan.would_run()) else {
+            let plans = candidates.into_iter().map(|candidate| candidate.plan).collect();
+            return Some(CommandReply::Blocked(RecoveryPreview { cluster: self.id.clone(), plans }));
         };
         self.runs.proposals.current = None;
-        let run = self.begin(proposal.run, &chosen.judged, Some(person), poll);
+        let run = self.begin_run(proposal.run, &chosen.evaluation, Some(operator), poll);
         let (waive_for, pass_limits) = (false, false);
-        let order = Order::Recover {
+        let order = RecordedCommand::Recover {
             run: run.clone(),
             playbook: proposal.playbook,
             node: proposal.node,
-            waive_for,
-            pass_limits,
+            skip_wait: waive_for,
+            ignore_limits: pass_limits,
         };
-        poll.batch.records.push(Record::Command { by, order });
-        self.answer_when_stored(poll.batch.id, id, Reply::Started { run });
+        poll.batch.records.push(JournalRecord::Command { operator: by, command: order });
+        self.reply_when_stored(poll.batch.id, id, CommandReply::Started { run });
         None
     }
 }

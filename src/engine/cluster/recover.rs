@@ -1,242 +1,286 @@
-//! The run under way, phase by phase: what it waits for, and what it reserves and hands out. Left out: how defib knows
-//! its result (`verify`).
+//! Advances the current run through its phases: waiting, reserving and dispatching steps. `verify` determines the
+//! result.
 
-use super::decide::Judged;
-use super::run::{PREFLIGHT_GOOD_FOR, Phase, REPORT_WITHIN, Run, SELDOM, all_answered, preflight_within};
-use super::{Cluster, Poll};
-use crate::action::{Action, ActionClass, VmAt};
-use crate::check::next_leader::next_leader;
+use super::decide::PlaybookEvaluation;
+use super::run::{
+    ActiveRun, INFREQUENT_INTERVAL, PREFLIGHT_TTL, REPORT_GRACE_PERIOD, RunPhase, check_probed_since, preflight_timeout,
+};
+use super::{ClusterEngine, PollContext};
+use crate::action::{Action, ActionClass, VmLocation};
+use crate::blocker::{Blocker, UnblockCondition};
+use crate::check::next_leader::choose_next_leader;
 use crate::diagnosis::machine::{frozen, unreachable};
 use crate::diagnosis::vip::lost;
-use crate::event::Step;
-use crate::finding::{FindingKey, Layer, Subject};
-use crate::hold::{Hold, Lift};
-use crate::ledger::{Effect, Reservation, UNVERIFIED_FOR, Unheard};
-use crate::observation::{NodeName, ProbeKind, TalosMachine, Target, VirtualMachine};
+use crate::event::StepPermit;
+use crate::finding::{FindingKey, FindingSubject, StackLayer};
+use crate::ledger::{Reservation, RunEffect, UNVERIFIED_STEP_WAIT, UnconfirmedRestart};
+use crate::observation::{NodeName, ProbeKind, ProbeTarget, TalosMachine, VirtualMachine};
 use crate::reason::reason;
-use crate::record::{Intent, Outcome, Record, RunEnd, StepId};
-use crate::time::{Human, Now, Tick};
+use crate::record::{JournalRecord, RunOutcome, StepId, StepIntent, StepOutcome};
+use crate::time::{ClockReading, HumanDuration, MonotonicTime};
 
 /// After a preflight that did not pass, nothing is chosen for this long.
 const RETRY_AFTER: std::time::Duration = std::time::Duration::from_secs(2);
 
-impl Cluster {
-    /// A run is under way, or something was reserved. Otherwise this cluster takes no machine down, and has taken none
-    /// down.
+impl ClusterEngine {
+    /// Whether a run is in progress or anything was reserved. If not, this cluster is not taking and has not taken a
+    /// machine down.
     pub(crate) fn has_acted(&self) -> bool {
-        self.runs.current.is_some() || !self.past.ledger.is_empty()
+        self.runs.current.is_some() || !self.history.ledger.is_empty()
     }
 
-    /// A step that takes a machine down was reserved and is not verified, by this process or an earlier one.
-    pub(crate) fn disrupts(&self, now: Now) -> bool {
-        let own = self
+    /// Whether this or an earlier process reserved a disruptive step that is not verified yet.
+    pub(crate) fn is_disrupting(&self, now: ClockReading) -> bool {
+        let is_running = self
             .runs
             .current
             .as_ref()
             .is_some_and(|run| run.is_reserved() && run.playbook.class() >= ActionClass::Disruptive);
-        let left = self.past.ledger.unverified(&self.id, ActionClass::Disruptive, None, now);
-        own || left.is_some_and(|age| age < UNVERIFIED_FOR)
+        let unverified_age = self.history.ledger.unverified_step_age(&self.id, ActionClass::Disruptive, None, now);
+        is_running || unverified_age.is_some_and(|age| age < UNVERIFIED_STEP_WAIT)
     }
 
-    /// How old the runs are that took a machine down here, or may have.
-    pub(crate) fn disruptions(&self, now: Now) -> impl Iterator<Item = std::time::Duration> {
-        self.past.ledger.disruptions(now)
+    /// Returns the ages of the runs that took a machine down in this cluster, or may have.
+    pub(crate) fn disruption_ages(&self, now: ClockReading) -> impl Iterator<Item = std::time::Duration> {
+        self.history.ledger.disruption_ages(now)
     }
 
-    pub(super) fn ended(&mut self, step: StepId, outcome: Outcome, now: Now) {
+    pub(super) fn on_step_ended(&mut self, step: StepId, outcome: StepOutcome, now: ClockReading) {
         let Some(action) = self.runs.in_flight.remove(&step) else { return };
         let run_id = step.0.split('/').nth(1).unwrap_or_default().to_owned();
-        self.outbox.records.push(Record::Outcome { run: run_id, step: step.clone(), action, outcome: outcome.clone() });
+        self.outbox.records.push(JournalRecord::Outcome {
+            run: run_id,
+            step: step.clone(),
+            action,
+            outcome: outcome.clone(),
+        });
         if let Some(run) = &mut self.runs.current
-            && matches!(run.phase, Phase::Running { .. })
+            && matches!(run.phase, RunPhase::Running { .. })
             && run.step_id(&self.id, run.step) == step
         {
             self.outbox.outcomes.push((step, outcome.clone()));
-            self.past.ledger.heard(&run.id, &outcome);
+            self.history.ledger.record_outcome(&run.id, &outcome);
             let (state, text) = match &outcome {
-                Outcome::Failed(why) | Outcome::Withdrawn(why) => (RunEnd::Failed, format!("the step failed: {why}")),
-                // A refusal does not show whether the step would help.
-                Outcome::Refused(why) => {
-                    (RunEnd::Refused, format!("the step was refused, and nothing was done: {why}"))
+                StepOutcome::Failed(reason) | StepOutcome::Withdrawn(reason) => {
+                    (RunOutcome::Failed, format!("the step failed: {reason}"))
                 }
-                Outcome::Done(_) | Outcome::Unknown(_) => {
-                    run.phase = Phase::Ended { at: now.mono };
+                // A refusal does not show whether the step would help.
+                StepOutcome::Refused(reason) => {
+                    (RunOutcome::Refused, format!("the step was refused, and nothing was done: {reason}"))
+                }
+                StepOutcome::Done(_) | StepOutcome::Unknown(_) => {
+                    run.phase = RunPhase::Ended { at: now.mono };
                     return;
                 }
             };
-            self.outbox.records.push(Record::Run { run: run.id.clone(), state, text, left: None });
+            self.outbox.records.push(JournalRecord::Run { run: run.id.clone(), state, text, unresolved: None });
             self.runs.current = None;
         }
     }
 
-    /// Moves the run under way by one phase, where it can move.
-    pub(super) fn advance(&mut self, judged: &[Judged], poll: &mut Poll) {
+    /// Advances the current run by one phase, if possible.
+    pub(super) fn advance_run(&mut self, evaluations: &[PlaybookEvaluation], poll: &mut PollContext) {
         let now = poll.now;
         let Some(mut run) = self.runs.current.take() else { return };
-        // Its playbook may have been changed or removed since the run began. Then the run starts nothing more.
-        let same = |one: &&Judged| one.playbook.text == run.playbook.text;
-        let own = judged.iter().find(|one| run.is_for(&one.playbook.name, &one.node)).filter(same);
-        let changed = own.is_none().then(|| {
+        // If the playbook was changed or removed since the run began, the run starts nothing more.
+        let is_unchanged = |candidate: &&PlaybookEvaluation| candidate.playbook.source == run.playbook.source;
+        let evaluation = evaluations
+            .iter()
+            .find(|candidate| run.is_for(&candidate.playbook.name, &candidate.node))
+            .filter(is_unchanged);
+        let changed = evaluation.is_none().then(|| {
             let reason = reason!("the configuration has changed {playbook}", playbook = run.playbook.name);
-            Hold::when(reason, Lift::Patient)
+            Blocker::not_triggered(reason, UnblockCondition::NodeStateChange)
         });
-        let holds: &[Hold] = own.map_or(changed.as_slice(), |own| &own.judgement.holds);
+        let blockers: &[Blocker] =
+            evaluation.map_or(changed.as_slice(), |evaluation| &evaluation.check_results.blockers);
         let next = match &run.phase {
-            Phase::Reserving { .. } => Some(run),
-            Phase::Announced { until, .. } => match (holds.first(), own) {
+            RunPhase::Reserving { .. } => Some(run),
+            RunPhase::Announced { until, .. } => match (blockers.first(), evaluation) {
                 (None, Some(_)) if now.mono < *until => Some(run),
-                (None, Some(own)) => {
-                    run.look_again(&own.needs, now.mono, &mut poll.ready);
+                (None, Some(evaluation)) => {
+                    run.start_preflight(&evaluation.required_probes, now.mono, &mut poll.output);
                     Some(run)
                 }
-                (hold, _) => {
-                    self.give_up(&run, hold.map_or_else(|| "its finding is gone".to_owned(), ToString::to_string), poll)
-                }
+                (blocker, _) => self.abandon_run(
+                    &run,
+                    blocker.map_or_else(|| "its finding is gone".to_owned(), ToString::to_string),
+                    poll,
+                ),
             },
-            Phase::Preflight { needs } => match self.asked_again(needs, &run) {
-                Err(_) if now.mono.since(run.asked) < preflight_within(needs) => Some(run),
-                Ok(()) if holds.is_empty() => self.reserve(run, own, poll),
+            RunPhase::Preflight { probes } => match self.check_preflight_complete(probes, &run) {
+                Err(_) if now.mono.since(run.preflight_at) < preflight_timeout(probes) => Some(run),
+                Ok(()) if blockers.is_empty() => self.reserve_step(run, evaluation, poll),
                 Err((target, kind)) => {
-                    let within = Human(preflight_within(needs));
-                    let why = format!("no fresh answer of {target} to {} within {within}", kind.name());
-                    self.give_up(&run, why, poll)
+                    let within = HumanDuration(preflight_timeout(probes));
+                    let reason = format!("no fresh answer of {target} to {} within {within}", kind.name());
+                    self.abandon_run(&run, reason, poll)
                 }
                 Ok(()) => {
-                    let why = holds.first().map(ToString::to_string).unwrap_or_default();
-                    self.give_up(&run, why, poll)
+                    let reason = blockers.first().map(ToString::to_string).unwrap_or_default();
+                    self.abandon_run(&run, reason, poll)
                 }
             },
-            Phase::Durable => match (holds.first(), run.action().cloned()) {
+            RunPhase::Durable => match (blockers.first(), run.action().cloned()) {
                 (None, Some(action))
-                    if now.mono.since(run.asked) < PREFLIGHT_GOOD_FOR || !self.policy.guards.wants_fresh() =>
+                    if now.mono.since(run.preflight_at) < PREFLIGHT_TTL
+                        || !self.policy.guards.requires_fresh_data() =>
                 {
-                    let machine = self.view(poll).get::<TalosMachine>(&run.patient);
-                    run.booted_s = machine.ok().map(|machine| machine.boot_time_s);
-                    let action = self.aimed(action, &run.patient, poll);
+                    let machine = self.view(poll).get::<TalosMachine>(&run.target_node);
+                    run.boot_time_s = machine.ok().map(|machine| machine.boot_time_s);
+                    let action = self.resolve_action(action, &run.target_node, poll);
                     self.watch_for_harm(&run, &action, poll);
-                    self.start(&run, run.step, action, poll);
-                    run.phase = Phase::Running { started: now.mono };
+                    self.dispatch_step(&run, run.step, action, poll);
+                    run.phase = RunPhase::Running { started: now.mono };
                     Some(run)
                 }
-                (hold, _) => {
-                    let late = || format!("the journal took longer than {}", Human(PREFLIGHT_GOOD_FOR));
-                    let why = hold.map_or_else(late, ToString::to_string);
-                    let withdrawn = Outcome::Withdrawn(why.clone());
-                    self.past.ledger.heard(&run.id, &withdrawn);
+                (blocker, _) => {
+                    let late = || format!("the journal took longer than {}", HumanDuration(PREFLIGHT_TTL));
+                    let reason = blocker.map_or_else(late, ToString::to_string);
+                    let withdrawn = StepOutcome::Withdrawn(reason.clone());
+                    self.history.ledger.record_outcome(&run.id, &withdrawn);
                     poll.batch.outcomes.push((run.step_id(&self.id, run.step), withdrawn));
-                    let text = format!("reserved and not started: {why}");
-                    poll.batch.records.push(Record::Run {
+                    let text = format!("reserved and not started: {reason}");
+                    poll.batch.records.push(JournalRecord::Run {
                         run: run.id.clone(),
-                        state: RunEnd::Withdrawn,
+                        state: RunOutcome::Withdrawn,
                         text,
-                        left: None,
+                        unresolved: None,
                     });
                     None
                 }
             },
-            Phase::Running { started } => {
-                let deadline = run.action().map(Action::heard_within).unwrap_or_default() + REPORT_WITHIN;
+            RunPhase::Running { started } => {
+                let deadline = run.action().map(Action::response_timeout).unwrap_or_default() + REPORT_GRACE_PERIOD;
                 if now.mono.since(*started) > deadline {
                     let step = run.step_id(&self.id, run.step);
-                    let why = format!("no end was reported within {}", Human(deadline));
+                    let reason = format!("no end was reported within {}", HumanDuration(deadline));
                     let action = self.runs.in_flight.remove(&step).unwrap_or_default();
-                    let outcome = Outcome::Unknown(why);
-                    let (id, told) = (run.id.clone(), outcome.clone());
-                    poll.batch.records.push(Record::Outcome { run: id, step: step.clone(), action, outcome: told });
-                    self.past.ledger.heard(&run.id, &outcome);
+                    let outcome = StepOutcome::Unknown(reason);
+                    let (id, recorded) = (run.id.clone(), outcome.clone());
+                    poll.batch.records.push(JournalRecord::Outcome {
+                        run: id,
+                        step: step.clone(),
+                        action,
+                        outcome: recorded,
+                    });
+                    self.history.ledger.record_outcome(&run.id, &outcome);
                     poll.batch.outcomes.push((step, outcome));
-                    run.phase = Phase::Ended { at: now.mono };
+                    run.phase = RunPhase::Ended { at: now.mono };
                 }
                 Some(run)
             }
-            Phase::Ended { at } => Some(self.go_on(run.clone(), *at, poll)),
-            Phase::Verifying { .. } => self.verify(run, poll),
+            RunPhase::Ended { at } => Some(self.begin_verification(run.clone(), *at, poll)),
+            RunPhase::Verifying { .. } => self.verify_run(run, poll),
         };
         self.runs.current = next;
     }
 
-    /// Every probe of a preflight has been answered since. If the run takes nothing down, it does not wait for another
-    /// machine that does not answer, nor for a VIP that does not answer, unless the run is about the VIP. Each timeout
-    /// takes seconds, while people have no API. A machine that came back would answer before its timeout.
-    fn asked_again(&self, needs: &[(Target, ProbeKind)], run: &Run) -> Result<(), (Target, ProbeKind)> {
-        if !self.policy.guards.wants_fresh() {
+    /// Checks that every preflight probe has returned since it was requested. A run that takes nothing down does not
+    /// wait for another unresponsive machine, nor for an unresponsive VIP unless the run repairs the VIP: each timeout
+    /// takes seconds while the API is down. A machine that came back would respond before its timeout.
+    fn check_preflight_complete(
+        &self,
+        probes: &[(ProbeTarget, ProbeKind)],
+        run: &ActiveRun,
+    ) -> Result<(), (ProbeTarget, ProbeKind)> {
+        if !self.policy.guards.requires_fresh_data() {
             return Ok(());
         }
-        let all = run.playbook.class() > ActionClass::Service;
-        let about_vip = run.playbook.when.finding.layer() == Layer::Vip;
-        let is_own = |target: &Target| match target {
-            Target::Vip(_) => about_vip,
-            target => target.node() == Some(&run.patient),
+        let await_all = run.playbook.class() > ActionClass::Service;
+        let about_vip = run.playbook.trigger.finding.layer() == StackLayer::Vip;
+        let is_affected = |target: &ProbeTarget| match target {
+            ProbeTarget::Vip(_) => about_vip,
+            target => target.node() == Some(&run.target_node),
         };
-        let awaited = |(target, _): &&(Target, ProbeKind)| all || is_own(target) || !self.answers_nothing(target);
-        all_answered(&self.sight.world, needs.iter().filter(awaited), run.asked)
+        let awaited =
+            |(target, _): &&(ProbeTarget, ProbeKind)| await_all || is_affected(target) || !self.is_unresponsive(target);
+        check_probed_since(&self.observed.store, probes.iter().filter(awaited), run.preflight_at)
     }
 
-    /// A finding reports that the machine or the VIP does not answer, and nothing has spoken against it since.
-    fn answers_nothing(&self, target: &Target) -> bool {
+    /// Whether a finding reports the machine or the VIP as unresponsive, and nothing has contradicted it since.
+    fn is_unresponsive(&self, target: &ProbeTarget) -> bool {
         let findings = match target {
-            Target::Node(_, node) => vec![frozen::RULE.about(node), unreachable::RULE.about(node)],
-            Target::Vip(_) => vec![FindingKey { rule: lost::RULE.name, subject: Subject::Cluster }],
-            Target::Own(_) | Target::Canary(_) => Vec::new(),
+            ProbeTarget::Node(_, node) => vec![frozen::RULE.finding_key(node), unreachable::RULE.finding_key(node)],
+            ProbeTarget::Vip(_) => vec![FindingKey { rule: lost::RULE.name, subject: FindingSubject::Cluster }],
+            ProbeTarget::Local(_) | ProbeTarget::NetworkCheck(_) => Vec::new(),
         };
-        findings
-            .iter()
-            .filter_map(|key| self.tracked.get(key))
-            .any(|one| one.latch.open_since().is_some() && one.latch.clear_since().is_none() && one.unknown.is_none())
+        findings.iter().filter_map(|key| self.tracked.get(key)).any(|tracked| {
+            tracked.debouncer.open_since().is_some()
+                && tracked.debouncer.clear_since().is_none()
+                && tracked.unknown.is_none()
+        })
     }
 
-    /// Ends a run that has reserved nothing. It is recorded only if somebody knows of it.
-    fn give_up(&mut self, run: &Run, why: String, poll: &mut Poll) -> Option<Run> {
+    /// Ends a run that has reserved nothing. Records that only if the run was announced or requested.
+    fn abandon_run(&mut self, run: &ActiveRun, reason: String, poll: &mut PollContext) -> Option<ActiveRun> {
         self.runs.choose_after = poll.now.mono + RETRY_AFTER;
-        if run.was_told() {
-            let text = format!("nothing was reserved or started: {why}");
-            poll.batch.records.push(Record::Run { run: run.id.clone(), state: RunEnd::Withdrawn, text, left: None });
+        if run.is_announced() {
+            let text = format!("nothing was reserved or started: {reason}");
+            poll.batch.records.push(JournalRecord::Run {
+                run: run.id.clone(),
+                state: RunOutcome::Withdrawn,
+                text,
+                unresolved: None,
+            });
         }
         None
     }
 
-    /// The checks passed on fresh probes: starts the harmless steps, and reserves the one that may hurt. If there is
-    /// none, the run is over.
-    fn reserve(&mut self, mut run: Run, own: Option<&Judged>, poll: &mut Poll) -> Option<Run> {
-        // The run may have begun at the very look that opened its incident.
+    /// Starts the harmless steps and reserves the mutating one, after the checks passed on fresh probes. Without a
+    /// mutating step, the run ends.
+    fn reserve_step(
+        &mut self,
+        mut run: ActiveRun,
+        evaluation: Option<&PlaybookEvaluation>,
+        poll: &mut PollContext,
+    ) -> Option<ActiveRun> {
+        // The run may have begun in the same poll that opened its incident.
         if run.incident.is_none() {
-            run.incident = self.incidents.act(&run.patient_key());
+            run.incident = self.incidents.mark_urgent(&run.trigger_key());
         }
-        let hurts = run.step_that_hurts();
-        self.start_harmless(&run, 0, hurts.unwrap_or(run.playbook.steps.len()), poll);
-        poll.batch.records.push(Record::Decision {
+        let mutating_index = run.mutating_step_index();
+        self.start_harmless(&run, 0, mutating_index.unwrap_or(run.playbook.steps.len()), poll);
+        poll.batch.records.push(JournalRecord::Decision {
             run: run.id.clone(),
             incident: run.incident.clone(),
             playbook: run.playbook.name.clone(),
-            node: run.patient.clone(),
-            by: run.person.as_ref().map(|person| person.by.clone()),
-            passed: own.map(|own| own.judgement.told()).unwrap_or_default(),
-            unproven: !run.playbook.proof.suffices(),
+            node: run.target_node.clone(),
+            operator: run.operator.as_ref().map(|operator| operator.by.clone()),
+            passed_checks: evaluation.map(|evaluation| evaluation.check_results.passed_messages()).unwrap_or_default(),
+            unproven: !run.playbook.proof.is_sufficient(),
         });
-        let Some((index, action)) = hurts.and_then(|index| Some((index, run.playbook.steps.get(index)?.clone())))
+        let Some((index, action)) =
+            mutating_index.and_then(|index| Some((index, run.playbook.steps.get(index)?.clone())))
         else {
-            let left = Some(self.past.escalations.reported(&run.playbook, &run.patient));
+            let unresolved = Some(self.history.escalations.record_read_only_run(&run.playbook, &run.target_node));
             let text = "it saves logs, and changes nothing".to_owned();
-            poll.batch.records.push(Record::Run { run: run.id, state: RunEnd::Told, text, left });
+            poll.batch.records.push(JournalRecord::Run {
+                run: run.id,
+                state: RunOutcome::InstructionsIssued,
+                text,
+                unresolved,
+            });
             return None;
         };
         run.step = index;
-        run.phase = Phase::Reserving { batch: poll.batch.id };
+        run.phase = RunPhase::Reserving { batch: poll.batch.id };
         let reservation = Reservation {
             cluster: self.id.clone(),
-            node: run.patient.clone(),
+            node: run.target_node.clone(),
             playbook: run.playbook.name.clone(),
             run: run.id.clone(),
             class: action.class(),
-            at: poll.batch.at,
+            at: poll.batch.timestamp,
             age: None,
-            ended: Effect::Unverified,
+            effect: RunEffect::Unverified,
             action: action.to_string(),
-            unheard: Unheard::of(&action).map(|restart| Unheard { awaited: true, ..restart }),
+            unconfirmed_restart: UnconfirmedRestart::from_action(&action)
+                .map(|restart| UnconfirmedRestart { awaited: true, ..restart }),
             changed_nothing: false,
         };
-        self.past.ledger.reserve(reservation, poll.now);
-        poll.batch.intents.push(Intent {
+        self.history.ledger.reserve(reservation, poll.now);
+        poll.batch.intents.push(StepIntent {
             step: run.step_id(&self.id, index),
             run: run.id.clone(),
             incident: run.incident.clone(),
@@ -244,63 +288,63 @@ impl Cluster {
             playbook: run.playbook.name.clone(),
             class: action.class(),
             action,
-            node: run.patient.clone(),
-            at: poll.batch.at,
+            node: run.target_node.clone(),
+            reserved_at: poll.batch.timestamp,
         });
         Some(run)
     }
 
-    /// Hands out the steps from `from` up to `to`, all of them harmless, so that they need no reservation.
-    fn start_harmless(&mut self, run: &Run, from: usize, to: usize, poll: &mut Poll) {
+    /// Dispatches the harmless steps in `from..to`, which need no reservation.
+    fn start_harmless(&mut self, run: &ActiveRun, from: usize, to: usize, poll: &mut PollContext) {
         for index in from..to {
             if let Some(action) = run.playbook.steps.get(index).filter(|action| action.class() == ActionClass::Harmless)
             {
-                self.start(run, index, action.clone(), poll);
+                self.dispatch_step(run, index, action.clone(), poll);
             }
         }
     }
 
-    fn start(&mut self, run: &Run, index: usize, action: Action, poll: &mut Poll) {
+    fn dispatch_step(&mut self, run: &ActiveRun, index: usize, action: Action, poll: &mut PollContext) {
         let id = run.step_id(&self.id, index);
-        self.runs.in_flight.insert(id.clone(), format!("{action} on {}", run.patient));
-        poll.ready.start.push(Step::new(id, self.id.clone(), run.patient.clone(), action, poll.now.mono));
+        self.runs.in_flight.insert(id.clone(), format!("{action} on {}", run.target_node));
+        poll.output.steps.push(StepPermit::new(id, self.id.clone(), run.target_node.clone(), action, poll.now.mono));
     }
 
-    /// Fills in what is only known now: the next leader, or the host and number of the virtual machine.
-    fn aimed(&self, action: Action, patient: &NodeName, poll: &Poll) -> Action {
+    /// Fills in the parameters that are only known at dispatch: the next leader, or the VM's host and ID.
+    fn resolve_action(&self, action: Action, target_node: &NodeName, poll: &PollContext) -> Action {
         match action {
             Action::MoveLeader { to: None, deadline } => {
-                let to = next_leader(&self.view(poll), patient).ok().cloned();
+                let to = choose_next_leader(&self.view(poll), target_node).ok().cloned();
                 Action::MoveLeader { to, deadline }
             }
-            Action::Vm { deed, at: None, deadline } => {
+            Action::Vm { operation, location: None, deadline } => {
                 let view = self.view(poll);
-                let vm = view.get::<VirtualMachine>(patient).ok();
-                let at = vm.map(|vm| VmAt { host: vm.host.clone(), id: vm.id });
-                Action::Vm { deed, at, deadline }
+                let vm = view.get::<VirtualMachine>(target_node).ok();
+                let at = vm.map(|vm| VmLocation { host: vm.host.clone(), id: vm.id });
+                Action::Vm { operation, location: at, deadline }
             }
-            other => other,
+            resolved => resolved,
         }
     }
 
-    /// Notes what works now. More CPU time for a machine harms nothing else, so a loss beside such a step does not
-    /// count.
-    fn watch_for_harm(&mut self, run: &Run, action: &Action, poll: &Poll) {
-        if run.playbook.only_prioritises() {
+    /// Arms the breaker with what is working now. Raising a VM's CPU weight harms nothing else, so such a step is not
+    /// watched.
+    fn watch_for_harm(&mut self, run: &ActiveRun, action: &Action, poll: &PollContext) {
+        if run.playbook.only_raises_cpu_share() {
             return;
         }
-        let mut breaker = std::mem::take(&mut self.past.breaker);
-        breaker.step(&run.id, &run.playbook.name, &run.patient, action, &self.view(poll));
-        self.past.breaker = breaker;
+        let mut breaker = std::mem::take(&mut self.history.breaker);
+        breaker.watch_step(&run.id, &run.playbook.name, &run.target_node, action, &self.view(poll));
+        self.history.breaker = breaker;
     }
 
-    /// After the step: hands out the harmless steps that are left, and begins to verify.
-    fn go_on(&mut self, mut run: Run, ended: Tick, poll: &mut Poll) -> Run {
+    /// Dispatches the remaining harmless steps and starts verification.
+    fn begin_verification(&mut self, mut run: ActiveRun, ended: MonotonicTime, poll: &mut PollContext) -> ActiveRun {
         self.start_harmless(&run, run.step + 1, run.playbook.steps.len(), poll);
-        let is_seldom = |kind: ProbeKind| kind.watched_for().unwrap_or(kind.every()) >= SELDOM;
-        let seldom = self.verified_by(&run, poll).into_iter().filter(|(_, kind)| is_seldom(*kind));
-        poll.ready.probes.extend(seldom);
-        run.phase = Phase::Verifying { ended, gone_since: None };
+        let is_infrequent = |kind: ProbeKind| kind.watch_validity().unwrap_or(kind.interval()) >= INFREQUENT_INTERVAL;
+        let infrequent = self.verification_probes(&run, poll).into_iter().filter(|(_, kind)| is_infrequent(*kind));
+        poll.output.probes.extend(infrequent);
+        run.phase = RunPhase::Verifying { ended, clear_since: None };
         run
     }
 }

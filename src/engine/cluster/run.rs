@@ -1,156 +1,161 @@
 //! One execution of a playbook: select → preflight → reserve → durable → recheck → start → verify.
 //!
-//! This order keeps a run safe. defib asks fresh probes before it reserves anything. A reservation is durable before
-//! anything starts. In between, every check is judged once more. A crash after the reservation can waste a part of the
-//! limits, but never exceed them. Left out: choosing the run (`cluster`), and counting the limits (`ledger`).
+//! This order keeps a run safe. Fresh probes come before any reservation. The reservation is durable before anything
+//! starts, and every check is evaluated once more in between. A crash after the reservation can waste part of a limit
+//! but never exceed it. `cluster` chooses the run, and `ledger` counts the limits.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::action::{Action, ActionClass};
-use crate::command::Person;
-use crate::event::Ready;
+use crate::command::OperatorRequest;
+use crate::event::PollOutput;
 use crate::finding::FindingKey;
-use crate::observation::{NodeName, ProbeKind, Target};
+use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::playbook::Playbook;
 use crate::record::StepId;
-use crate::time::{Tick, UnixMs};
-use crate::world::World;
+use crate::store::ObservationStore;
+use crate::time::{MonotonicTime, UnixMs};
 
-/// Fresh probes must be answered within this time: twice the longest deadline of most, because one may be under way.
-const PREFLIGHT_WITHIN: Duration = Duration::from_secs(11);
+/// The minimum preflight timeout: twice the deadline of most probes, because one may already be in flight.
+const MIN_PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(11);
 
-/// Within how long these probes must be answered: a hypervisor takes longer than a machine.
-pub(crate) fn preflight_within(needs: &[(Target, ProbeKind)]) -> Duration {
-    let longest = needs.iter().map(|(_, kind)| kind.deadline()).max().unwrap_or_default();
-    PREFLIGHT_WITHIN.max(longest * 2 + Duration::from_secs(1))
+/// Returns the preflight timeout for these probes. Hypervisor probes take longer than machine probes.
+pub(crate) fn preflight_timeout(probes: &[(ProbeTarget, ProbeKind)]) -> Duration {
+    let longest = probes.iter().map(|(_, kind)| kind.deadline()).max().unwrap_or_default();
+    MIN_PREFLIGHT_TIMEOUT.max(longest * 2 + Duration::from_secs(1))
 }
 
-/// After this time, the result of a preflight is too old to start a step. If the journal takes longer, the reservation
-/// is lost.
-pub(crate) const PREFLIGHT_GOOD_FOR: Duration = Duration::from_secs(20);
+/// After this time a preflight is too old to start a step. If the journal takes longer, the reservation is wasted.
+pub(crate) const PREFLIGHT_TTL: Duration = Duration::from_secs(20);
 
-/// Probes that are asked less often than this are asked at once when a step has ended.
-pub(crate) const SELDOM: Duration = Duration::from_secs(10);
+/// Probes with at least this interval are repeated immediately when a step ends.
+pub(crate) const INFREQUENT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A driver reports a step's end within the step's deadline and this time. After that, the end is unknown.
-pub(crate) const REPORT_WITHIN: Duration = Duration::from_secs(5);
+/// The driver must report a step's end within its deadline plus this time. After that, the outcome is unknown.
+pub(crate) const REPORT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// A run under way.
+/// A run in progress.
 #[derive(Clone, Debug)]
-pub(crate) struct Run {
+pub(crate) struct ActiveRun {
     pub(crate) id: String,
     pub(crate) incident: Option<String>,
     pub(crate) playbook: Arc<Playbook>,
-    pub(crate) patient: NodeName,
-    /// The operator who asked for it; none: only its finding called for it.
-    pub(crate) person: Option<Person>,
-    /// When the fresh probes were last asked for.
-    pub(crate) asked: Tick,
-    pub(crate) phase: Phase,
+    pub(crate) target_node: NodeName,
+    /// The operator's request. `None` for an automatic run.
+    pub(crate) operator: Option<OperatorRequest>,
+    /// When the preflight probes were last requested.
+    pub(crate) preflight_at: MonotonicTime,
+    pub(crate) phase: RunPhase,
     /// The index of the step that is next, or in flight.
     pub(crate) step: usize,
-    /// The boot time of the node's machine before the step, as it reports; none: it does not report that.
-    pub(crate) booted_s: Option<u64>,
+    /// The boot time that the machine reported before the step, if any.
+    pub(crate) boot_time_s: Option<u64>,
 }
 
-/// Where a run stands.
 #[derive(Clone, Debug)]
-pub(crate) enum Phase {
-    /// It was announced, and a pause can prevent it until then.
-    Announced { until: Tick, at: UnixMs },
-    /// Fresh probes were asked.
-    Preflight { needs: Vec<(Target, ProbeKind)> },
-    /// The reservation was handed to the journal.
+pub(crate) enum RunPhase {
+    /// Announced. A pause can prevent the run before `until`.
+    Announced { until: MonotonicTime, at: UnixMs },
+    /// Waiting for fresh probes.
+    Preflight { probes: Vec<(ProbeTarget, ProbeKind)> },
+    /// Waiting for the journal to store the reservation.
     Reserving { batch: u64 },
-    /// It is durable; the checks are to be judged once more.
+    /// The reservation is durable. The checks are evaluated once more.
     Durable,
-    /// The step was handed out.
-    Running { started: Tick },
-    /// The step ended; its verification is due.
-    Ended { at: Tick },
-    /// The last step ended; defib watches whether it helped.
-    Verifying { ended: Tick, gone_since: Option<Tick> },
+    /// The step was dispatched.
+    Running { started: MonotonicTime },
+    /// The step ended, and verification is due.
+    Ended { at: MonotonicTime },
+    /// Waiting to see whether the step helped.
+    Verifying { ended: MonotonicTime, clear_since: Option<MonotonicTime> },
 }
 
-impl Phase {
-    /// What the run does, in words that follow its name.
-    pub(crate) fn words(&self) -> &'static str {
+impl RunPhase {
+    /// Describes the phase as a predicate that follows the run's name.
+    pub(crate) fn description(&self) -> &'static str {
         match self {
-            Phase::Announced { .. } => "starts soon unless somebody pauses it",
-            Phase::Preflight { .. } => "runs its safety checks once more, and then acts",
-            Phase::Reserving { .. } | Phase::Durable => "is about to act",
-            Phase::Running { .. } | Phase::Ended { .. } => "acts",
-            Phase::Verifying { .. } => "has acted, and watches whether that helped",
+            RunPhase::Announced { .. } => "starts soon unless somebody pauses it",
+            RunPhase::Preflight { .. } => "runs its safety checks once more, and then acts",
+            RunPhase::Reserving { .. } | RunPhase::Durable => "is about to act",
+            RunPhase::Running { .. } | RunPhase::Ended { .. } => "acts",
+            RunPhase::Verifying { .. } => "has acted, and watches whether that helped",
         }
     }
 
-    /// When it begins, if it was announced.
-    pub(crate) fn starts(&self) -> Option<UnixMs> {
+    /// Returns the announced start time, if the run is in that phase.
+    pub(crate) fn starts_at(&self) -> Option<UnixMs> {
         match self {
-            Phase::Announced { at, .. } => Some(*at),
+            RunPhase::Announced { at, .. } => Some(*at),
             _ => None,
         }
     }
 }
 
-impl Run {
-    /// Asks for its fresh probes.
-    pub(crate) fn look_again(&mut self, needs: &[(Target, ProbeKind)], now: Tick, ready: &mut Ready) {
-        ready.probes.extend(needs.iter().cloned());
-        self.asked = now;
-        self.phase = Phase::Preflight { needs: needs.to_vec() };
+impl ActiveRun {
+    /// Requests the preflight probes.
+    pub(crate) fn start_preflight(
+        &mut self,
+        probes: &[(ProbeTarget, ProbeKind)],
+        now: MonotonicTime,
+        output: &mut PollOutput,
+    ) {
+        output.probes.extend(probes.iter().cloned());
+        self.preflight_at = now;
+        self.phase = RunPhase::Preflight { probes: probes.to_vec() };
     }
 
-    /// Somebody knows of it before anything was reserved, so its end must be recorded.
-    pub(crate) fn was_told(&self) -> bool {
-        self.person.is_some() || !self.playbook.veto.is_zero()
+    /// Whether the run was requested or announced, so that its end must be recorded even without a reservation.
+    pub(crate) fn is_announced(&self) -> bool {
+        self.operator.is_some() || !self.playbook.veto_window.is_zero()
     }
 
-    /// The id of the step at an index, unique in a journal.
+    /// Returns the ID of the step at `index`, which is unique within a journal.
     pub(crate) fn step_id(&self, cluster: &str, index: usize) -> StepId {
         StepId(format!("{cluster}/{}/{}", self.id, index + 1))
     }
 
-    /// The finding that called for it.
-    pub(crate) fn patient_key(&self) -> FindingKey {
-        self.playbook.when.finding.about(&self.patient)
+    /// Returns the key of the finding that triggered the run.
+    pub(crate) fn trigger_key(&self) -> FindingKey {
+        self.playbook.trigger.finding.finding_key(&self.target_node)
     }
 
-    /// It is this playbook's run on this node.
+    /// Whether this is the run of this playbook on this node.
     pub(crate) fn is_for(&self, playbook: &str, node: &NodeName) -> bool {
-        self.playbook.name == playbook && self.patient == *node
+        self.playbook.name == playbook && self.target_node == *node
     }
 
-    /// Its reservation was made: it counts in the ledger.
+    /// Whether the run has a reservation in the ledger.
     pub(crate) fn is_reserved(&self) -> bool {
-        !matches!(self.phase, Phase::Announced { .. } | Phase::Preflight { .. })
+        !matches!(self.phase, RunPhase::Announced { .. } | RunPhase::Preflight { .. })
     }
 
-    /// A step that may hurt was started, and is not verified.
+    /// Whether a step that can cause harm was started and is not verified yet.
     pub(crate) fn has_acted(&self) -> bool {
-        let started = matches!(self.phase, Phase::Running { .. } | Phase::Ended { .. } | Phase::Verifying { .. });
-        started && !self.playbook.only_tells() && !self.playbook.only_prioritises()
+        let started =
+            matches!(self.phase, RunPhase::Running { .. } | RunPhase::Ended { .. } | RunPhase::Verifying { .. });
+        started && !self.playbook.is_read_only() && !self.playbook.only_raises_cpu_share()
     }
 
-    /// The step that is next, or in flight.
+    /// Returns the step that is next or in flight.
     pub(crate) fn action(&self) -> Option<&Action> {
         self.playbook.steps.get(self.step)
     }
 
-    /// The index of the one step that may hurt (a playbook has one at most). The harmless steps beside it delay
+    /// Returns the index of the mutating step, of which a playbook has at most one. The harmless steps around it delay
     /// nothing.
-    pub(crate) fn step_that_hurts(&self) -> Option<usize> {
+    pub(crate) fn mutating_step_index(&self) -> Option<usize> {
         self.playbook.steps.iter().position(|action| action.class() > ActionClass::Harmless)
     }
 }
 
-/// Every probe has an answer to a request that was sent after `asked`.
-pub(crate) fn all_answered<'a>(
-    world: &World,
-    mut needs: impl Iterator<Item = &'a (Target, ProbeKind)>,
-    asked: Tick,
-) -> Result<(), (Target, ProbeKind)> {
-    let late = needs.find(|(target, kind)| world.latest(target, *kind).is_none_or(|seen| seen.sent < asked));
-    late.map_or(Ok(()), |missing| Err(missing.clone()))
+/// Checks that every probe has a result that was sent at or after `since`. Returns the first that has none.
+pub(crate) fn check_probed_since<'a>(
+    store: &ObservationStore,
+    mut probes: impl Iterator<Item = &'a (ProbeTarget, ProbeKind)>,
+    since: MonotonicTime,
+) -> Result<(), (ProbeTarget, ProbeKind)> {
+    let outstanding =
+        probes.find(|(target, kind)| store.latest(target, *kind).is_none_or(|observation| observation.sent_at < since));
+    outstanding.map_or(Ok(()), |missing| Err(missing.clone()))
 }

@@ -1,327 +1,362 @@
-//! One rule for one subject over time: its latch, and its newest evidence or why nothing is known. And all of these in
-//! a cluster.
+//! The state of one rule for one subject over time: its debouncer, and its latest evidence or the reason why it is
+//! unknown. Also the table of all such states in a cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::diagnosis::{self, Rule, Tag};
-use crate::finding::{Class, Evidence, FindingKey, Traits, Verdict};
-use crate::flapping::{Flaps, Returns};
-use crate::incident::Sign;
-use crate::latch::{Change, Latch, Signal, Timing};
+use crate::debounce::{DebounceSignal, DebounceTiming, DebounceTransition, Debouncer};
+use crate::diagnosis::{self, DiagnosisRule, RuleTag};
+use crate::finding::{CausalFlags, Evidence, FindingKey, RuleVerdict, Severity};
+use crate::flapping::{FlapTracker, RecurrenceTracker};
+use crate::incident::CausalNode;
 use crate::reason::UnknownReason;
-use crate::record::Record;
-use crate::time::{Human, Moment, Now, Tick, UnixMs};
+use crate::record::JournalRecord;
+use crate::time::{ClockReading, HumanDuration, MonotonicTime, SignedMonotonicTime, UnixMs};
 
-/// A warning that was seen within this time before a fault hid it may be the cause of that fault.
-const SEEN_BEFORE: Duration = Duration::from_secs(60);
+/// A warning last seen within this time before a fault masked it may be the cause of that fault.
+const PRECURSOR_WINDOW: Duration = Duration::from_secs(60);
 
-pub(crate) struct Tracked {
-    pub(crate) rule: &'static Rule,
-    pub(crate) latch: Latch,
-    /// A warning that is shown before `latch` opens, because something that it explains has failed. No playbook reads
-    /// it.
-    early: Latch,
-    /// Since when it is shown only because of lines that anybody could have sent. No playbook reads it.
-    hearsay: Option<Tick>,
-    /// When it began, by the wall clock at the time at which it opened.
+pub(crate) struct TrackedFinding {
+    pub(crate) rule: &'static DiagnosisRule,
+    pub(crate) debouncer: Debouncer,
+    /// Opens a warning ahead of `debouncer` when something that it explains has failed. Not read by playbooks.
+    early_debouncer: Debouncer,
+    /// Since when the finding has been shown only because of unverified log lines. Not read by playbooks.
+    unverified_since: Option<MonotonicTime>,
+    /// The wall-clock start time, fixed when the finding opened.
     pub(crate) since: UnixMs,
-    /// When it began by its evidence, and when it was last grave; `None`: it is neither open nor about to.
-    began: Option<(Moment, Moment)>,
-    traits: Traits,
-    /// Everything that has explained it since it last opened. Bounded by the cluster's rules and nodes.
+    /// When the condition began according to its evidence, and when it was last severe. `None` unless open or pending.
+    began: Option<(SignedMonotonicTime, SignedMonotonicTime)>,
+    traits: CausalFlags,
+    /// Every finding that has explained this one since it last opened. Bounded by the cluster's rules and nodes.
     pub(crate) causes: BTreeSet<FindingKey>,
-    returns: Returns,
+    recurrences: RecurrenceTracker,
     /// The newest evidence.
     pub(crate) text: String,
     /// When the condition was last seen.
-    seen: Now,
-    /// When it last closed.
-    closed: Option<Now>,
+    last_seen_at: ClockReading,
+    /// When the finding last closed.
+    closed_at: Option<ClockReading>,
     /// Why the last verdict was unknown.
     pub(crate) unknown: Option<UnknownReason>,
-    /// Since when it has been unknown.
-    unknown_since: Option<Tick>,
-    /// Before the condition appeared, it was known to be clear.
+    /// Since when the verdict has been unknown.
+    unknown_since: Option<MonotonicTime>,
+    /// The condition was known to be clear before it appeared.
     was_clear: bool,
-    /// The condition held at the last look.
-    raised: bool,
-    /// For a condition that may come and go faster than its finding opens.
-    flaps: Option<Flaps>,
+    /// The condition held at the last evaluation.
+    is_raised: bool,
+    /// Set for a condition that may flap faster than its finding opens.
+    flaps: Option<FlapTracker>,
 }
 
-impl Tracked {
-    pub(crate) fn new(rule: &'static Rule) -> Tracked {
-        Tracked {
+impl TrackedFinding {
+    pub(crate) fn new(rule: &'static DiagnosisRule) -> TrackedFinding {
+        TrackedFinding {
             rule,
-            latch: Latch::default(),
-            early: Latch::default(),
-            hearsay: None,
+            debouncer: Debouncer::default(),
+            early_debouncer: Debouncer::default(),
+            unverified_since: None,
             since: UnixMs::default(),
             began: None,
-            traits: Traits::default(),
+            traits: CausalFlags::default(),
             causes: BTreeSet::new(),
-            returns: Returns::default(),
+            recurrences: RecurrenceTracker::default(),
             text: String::new(),
-            seen: Now::default(),
-            closed: None,
+            last_seen_at: ClockReading::default(),
+            closed_at: None,
             unknown: None,
             unknown_since: None,
             was_clear: false,
-            raised: false,
-            flaps: rule.is(Tag::ComesAndGoes).then(Flaps::default),
+            is_raised: false,
+            flaps: rule.has_tag(RuleTag::Intermittent).then(FlapTracker::default),
         }
     }
 
-    /// Since when people see it as open: it lasts, or it comes and goes. Repairs depend on the latch alone.
-    pub(crate) fn open_since(&self) -> Option<Tick> {
-        let comes_and_goes = self.flaps.as_ref().and_then(Flaps::open_since);
-        [self.latch.open_since(), self.early.open_since(), self.hearsay, comes_and_goes].into_iter().flatten().min()
+    /// Returns since when the finding is shown as open, whether persistent or flapping. Repairs use only `debouncer`.
+    pub(crate) fn open_since(&self) -> Option<MonotonicTime> {
+        let flapping_since = self.flaps.as_ref().and_then(FlapTracker::open_since);
+        [self.debouncer.open_since(), self.early_debouncer.open_since(), self.unverified_since, flapping_since]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
-    /// It is open, and not only because it comes and goes.
-    fn stands(&self) -> bool {
-        self.latch.open_since().or(self.early.open_since()).or(self.hearsay).is_some()
+    /// Whether the finding is open for a reason other than flapping.
+    fn is_persistent(&self) -> bool {
+        self.debouncer.open_since().or(self.early_debouncer.open_since()).or(self.unverified_since).is_some()
     }
 
-    /// It as a cause and as an effect.
-    pub(crate) fn sign<'a>(&self, key: &'a FindingKey) -> Sign<'a> {
+    /// Returns this finding's node in the causal graph.
+    pub(crate) fn causal_node<'a>(&self, key: &'a FindingKey) -> CausalNode<'a> {
         let (began, acute) = self.began.unwrap_or_default();
-        Sign { key, rule: self.rule, began, acute, traits: self.traits }
+        CausalNode { key, rule: self.rule, onset: began, acute_at: acute, flags: self.traits }
     }
 
-    /// Its last evidence, if it is gone now and has come back again and again.
-    pub(crate) fn returns(&self, now: Tick) -> Option<String> {
-        Some(format!("{}: {}", self.returns.words(now)?, self.text))
+    /// Returns the last evidence if the finding has recurred repeatedly. For findings that are closed now.
+    pub(crate) fn recurrence_text(&self, now: MonotonicTime) -> Option<String> {
+        Some(format!("{}: {}", self.recurrences.describe(now)?, self.text))
     }
 
-    /// The newest evidence, as people read it.
+    /// Returns the latest evidence as display text.
     pub(crate) fn evidence(&self) -> String {
-        // The latch closes only after the condition has been clear for a while.
-        let over = self.stands() && !self.raised && self.unknown.is_none();
-        match self.flaps.as_ref().and_then(Flaps::words) {
-            _ if over => format!("better for now; before: {}", self.text),
-            Some(words) => format!("{words}: {}", self.text),
+        // The debouncer closes only after the condition has been clear for a while.
+        let is_clearing = self.is_persistent() && !self.is_raised && self.unknown.is_none();
+        match self.flaps.as_ref().and_then(FlapTracker::describe) {
+            _ if is_clearing => format!("better for now; before: {}", self.text),
+            Some(summary) => format!("{summary}: {}", self.text),
             None => self.text.clone(),
         }
     }
 
-    /// When it was last seen, if it is open only because it has been unknown since.
-    pub(crate) fn last_seen(&self) -> Option<Now> {
-        (self.stands() && self.unknown.is_some() && self.hearsay.is_none()).then_some(self.seen)
+    /// Returns when the condition was last seen, if the finding is open only because it has been unknown since.
+    pub(crate) fn last_seen(&self) -> Option<ClockReading> {
+        (self.is_persistent() && self.unknown.is_some() && self.unverified_since.is_none()).then_some(self.last_seen_at)
     }
 
-    /// How long it has been unknown.
-    pub(crate) fn unknown_for(&self, now: Tick) -> Duration {
+    /// Returns how long the verdict has been unknown.
+    pub(crate) fn unknown_for(&self, now: MonotonicTime) -> Duration {
         self.unknown_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// Why it is unknown. A condition that was clear before may be a blip, and is not shown until it opens. A condition
-    /// that was there at the first look, or at the first look after a gap, is unknown until it opens.
-    pub(crate) fn why_unknown(&self) -> Option<UnknownReason> {
+    /// Returns why the finding is unknown. A pending condition that was clear before may be a blip and is not shown
+    /// until it opens. One that was present at the first evaluation, or the first after a gap, is unknown until it
+    /// opens.
+    pub(crate) fn unknown_reason(&self) -> Option<UnknownReason> {
         let early = || {
-            let pends = !self.was_clear && self.latch.pending_since().is_some();
-            pends.then(|| UnknownReason::Early(self.text.clone()))
+            let is_pending = !self.was_clear && self.debouncer.pending_since().is_some();
+            is_pending.then(|| UnknownReason::Pending(self.text.clone()))
         };
         self.unknown.clone().or_else(early)
     }
 
-    /// It is a fault that is seen now, and has not lasted long enough to open.
+    /// Whether a fault is raised now but has not lasted long enough to open.
     pub(crate) fn is_pending(&self) -> bool {
-        self.raised && self.rule.class != Class::Advice && self.open_since().is_none()
+        self.is_raised && self.rule.class != Severity::Advice && self.open_since().is_none()
     }
 
-    /// It is open only because of received log lines.
-    pub(crate) fn is_hearsay(&self) -> bool {
-        self.hearsay.is_some()
+    /// Whether the finding is open only because of unverified log lines.
+    pub(crate) fn is_unverified(&self) -> bool {
+        self.unverified_since.is_some()
     }
 
-    /// It is open, or may be soon, or is unknown.
-    pub(crate) fn may_last(&self) -> bool {
-        self.latch.open_since().or(self.latch.pending_since()).is_some() || self.unknown.is_some()
+    /// Whether the finding is open, pending or unknown.
+    pub(crate) fn may_be_active(&self) -> bool {
+        self.debouncer.open_since().or(self.debouncer.pending_since()).is_some() || self.unknown.is_some()
     }
 
-    /// It comes and goes, and is not there now.
-    pub(crate) fn is_passing(&self) -> bool {
-        self.open_since().is_some() && !self.stands() && !self.may_last()
+    /// Whether the finding is flapping and currently absent.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.open_since().is_some() && !self.is_persistent() && !self.may_be_active()
     }
 
-    /// What came and went before this time no longer counts: its cause was repaired then.
-    pub(crate) fn forget_before(&mut self, at: Tick) {
+    /// Discards the flaps and recurrences before `at`, when their cause was repaired.
+    pub(crate) fn forget_before(&mut self, at: MonotonicTime) {
         self.flaps.iter_mut().for_each(|flaps| flaps.forget_before(at));
-        self.returns.forget_before(at);
+        self.recurrences.forget_before(at);
     }
 
-    /// Takes a verdict, and what received lines say if it is unknown. Says whether the finding opened or closed.
-    pub(crate) fn take(
+    /// Applies a verdict, and the evidence from unverified logs if it is unknown. Returns a record if the finding
+    /// opened or closed.
+    pub(crate) fn update(
         &mut self,
         key: &FindingKey,
-        (verdict, hearsay): (Verdict, Option<Evidence>),
-        timing: Timing,
-        now: Now,
-    ) -> Option<Record> {
+        (verdict, unverified): (RuleVerdict, Option<Evidence>),
+        timing: DebounceTiming,
+        now: ClockReading,
+    ) -> Option<JournalRecord> {
         let (signal, unknown) = match verdict {
-            Verdict::Raised(evidence) => {
-                self.see(evidence, now);
-                (Signal::Raised, None)
+            RuleVerdict::Raised(evidence) => {
+                self.apply_evidence(evidence, now);
+                (DebounceSignal::Raised, None)
             }
-            Verdict::Clear => (Signal::Clear, None),
-            Verdict::Unknown(why) => (Signal::Unknown, Some(why)),
+            RuleVerdict::Clear => (DebounceSignal::Clear, None),
+            RuleVerdict::Unknown(reason) => (DebounceSignal::Unknown, Some(reason)),
         };
         self.unknown_since = unknown.as_ref().map(|_| self.unknown_since.unwrap_or(now.mono));
         self.unknown = unknown;
-        self.raised = signal == Signal::Raised;
+        self.is_raised = signal == DebounceSignal::Raised;
         match signal {
-            Signal::Clear => self.was_clear = true,
-            Signal::Unknown => self.was_clear = false,
-            Signal::Raised => {}
+            DebounceSignal::Clear => self.was_clear = true,
+            DebounceSignal::Unknown => self.was_clear = false,
+            DebounceSignal::Raised => {}
         }
         let was_open = self.open_since().is_some();
-        // What defib has seen itself goes first.
-        let hearsay = hearsay.filter(|_| self.latch.open_since().or(self.early.open_since()).is_none());
-        self.hearsay = hearsay.map(|evidence| {
-            self.see(evidence, now);
-            self.hearsay.unwrap_or(now.mono)
+        // defib's own observations take precedence.
+        let unverified =
+            unverified.filter(|_| self.debouncer.open_since().or(self.early_debouncer.open_since()).is_none());
+        self.unverified_since = unverified.map(|evidence| {
+            self.apply_evidence(evidence, now);
+            self.unverified_since.unwrap_or(now.mono)
         });
-        if self.latch.update(signal, timing, now.mono) == Some(Change::Closed) {
-            self.closed = Some(now);
+        if self.debouncer.update(signal, timing, now.mono) == Some(DebounceTransition::Closed) {
+            self.closed_at = Some(now);
         }
-        if self.early.open_since().is_some() {
-            self.early.update(signal, timing, now.mono);
+        if self.early_debouncer.open_since().is_some() {
+            self.early_debouncer.update(signal, timing, now.mono);
         }
         if let Some(flaps) = &mut self.flaps {
-            flaps.see(&self.latch, now.mono);
+            flaps.update(&self.debouncer, now.mono);
         }
         let record = match (was_open, self.open_since()) {
-            (false, Some(_)) => Some(self.opens(key, now)),
-            (true, None) => Some(self.closes(key, now)),
+            (false, Some(_)) => Some(self.on_open(key, now)),
+            (true, None) => Some(self.on_close(key, now)),
             _ => None,
         };
-        if self.open_since().or(self.latch.pending_since()).is_none() {
-            (self.began, self.traits) = (None, Traits::default());
+        if self.open_since().or(self.debouncer.pending_since()).is_none() {
+            (self.began, self.traits) = (None, CausalFlags::default());
         }
         record
     }
 
-    fn see(&mut self, Evidence { text, began_ago, acute_ago, traits }: Evidence, now: Now) {
-        let moment = Moment::from(now.mono);
-        let told = moment.before(began_ago);
-        let (began, acute) = self.began.unwrap_or((told, told));
-        // A window slides on, so what it says of the beginning counts only until the finding opens.
-        let began = if self.stands() { began } else { began.min(told) };
+    fn apply_evidence(
+        &mut self,
+        Evidence { text, onset_age: began_ago, acute_age: acute_ago, causal_flags: traits }: Evidence,
+        now: ClockReading,
+    ) {
+        let moment = SignedMonotonicTime::from(now.mono);
+        let reported_start = moment.before(began_ago);
+        let (began, acute) = self.began.unwrap_or((reported_start, reported_start));
+        // A sliding window's start time is only trusted until the finding opens.
+        let began = if self.is_persistent() { began } else { began.min(reported_start) };
         self.began = Some((began, acute_ago.map_or(acute, |ago| acute.max(moment.before(ago)))));
-        // A leader that is slow loses the lead.
-        self.traits = Traits { of_leader: traits.of_leader || self.traits.of_leader, ..traits };
-        (self.text, self.seen) = (text, now);
+        // A slow leader loses leadership, so remember that it was the leader.
+        self.traits = CausalFlags { leader_fault: traits.leader_fault || self.traits.leader_fault, ..traits };
+        (self.text, self.last_seen_at) = (text, now);
     }
 
-    fn opens(&mut self, key: &FindingKey, now: Now) -> Record {
-        let moment = Moment::from(now.mono);
-        self.since = now.wall.before(self.began.map_or(Duration::ZERO, |(began, _)| began.apart(moment)));
+    fn on_open(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
+        let moment = SignedMonotonicTime::from(now.mono);
+        self.since = now.wall.before(self.began.map_or(Duration::ZERO, |(began, _)| began.abs_diff(moment)));
         self.causes.clear();
-        record(key, true, !self.stands(), self.evidence())
+        finding_record(key, true, !self.is_persistent(), self.evidence())
     }
 
-    fn closes(&mut self, key: &FindingKey, now: Now) -> Record {
-        let lost = |cause: &FindingKey| diagnosis::rule(cause.rule).is_some_and(|rule| rule.class.hurts());
-        // The effects of a loss come back with that loss.
-        if self.rule.class.hurts() && !self.causes.iter().any(lost) {
-            self.returns.add(now.mono);
+    fn on_close(&mut self, key: &FindingKey, now: ClockReading) -> JournalRecord {
+        let is_failure =
+            |cause: &FindingKey| diagnosis::find_rule(cause.rule).is_some_and(|rule| rule.class.is_failure());
+        // The effects of a failure recur with that failure, so they are not counted separately.
+        if self.rule.class.is_failure() && !self.causes.iter().any(is_failure) {
+            self.recurrences.record_close(now.mono);
         }
-        record(key, false, false, format!("after {}", Human(now.wall.since(self.since))))
+        finding_record(key, false, false, format!("after {}", HumanDuration(now.wall.since(self.since))))
     }
 }
 
-/// The record of a finding that opened or closed.
-pub(crate) fn record(key: &FindingKey, opened: bool, passes: bool, text: String) -> Record {
-    Record::Finding { key: key.clone(), opened, passes, text, vm: None, neighbour: None, values: [].into() }
+/// Builds the record of a finding that opened or closed.
+pub(crate) fn finding_record(key: &FindingKey, opened: bool, transient: bool, text: String) -> JournalRecord {
+    JournalRecord::Finding {
+        key: key.clone(),
+        opened,
+        flapping: transient,
+        text,
+        vm_id: None,
+        busiest_guest_id: None,
+        template_vars: [].into(),
+    }
 }
 
-/// Every rule with every subject of a cluster. It never grows, and is judged as a whole at every poll.
+/// The state of every rule for every subject of a cluster. Fixed in size, and evaluated as a whole at every poll.
 #[derive(Default)]
-pub(crate) struct Tracks {
+pub(crate) struct FindingTable {
     /// From the lowest layer up.
-    all: Vec<(FindingKey, Tracked)>,
-    /// Their places in the order of their keys.
+    entries: Vec<(FindingKey, TrackedFinding)>,
+    /// Indices into `entries`, sorted by key.
     by_key: Vec<usize>,
 }
 
-impl Tracks {
-    /// All of these, from the lowest layer up.
-    pub(crate) fn new(all: Vec<(FindingKey, Tracked)>) -> Tracks {
-        let mut by_key: Vec<(FindingKey, usize)> = all.iter().map(|(key, _)| key.clone()).zip(0..).collect();
+impl FindingTable {
+    /// Builds the table from entries ordered from the lowest layer up.
+    pub(crate) fn new(entries: Vec<(FindingKey, TrackedFinding)>) -> FindingTable {
+        let mut by_key: Vec<(FindingKey, usize)> = entries.iter().map(|(key, _)| key.clone()).zip(0..).collect();
         by_key.sort();
-        Tracks { all, by_key: by_key.into_iter().map(|(_, place)| place).collect() }
+        FindingTable { entries, by_key: by_key.into_iter().map(|(_, index)| index).collect() }
     }
 
-    /// All of them, to build a new table.
-    pub(crate) fn into_all(self) -> impl Iterator<Item = (FindingKey, Tracked)> {
-        self.all.into_iter()
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = (FindingKey, TrackedFinding)> {
+        self.entries.into_iter()
     }
 
-    pub(crate) fn get(&self, key: &FindingKey) -> Option<&Tracked> {
-        let found = self.by_key.binary_search_by(|&place| self.all.get(place).map(|(known, _)| known).cmp(&Some(key)));
-        let place = self.by_key.get(found.ok()?)?;
-        self.all.get(*place).map(|(_, tracked)| tracked)
+    pub(crate) fn get(&self, key: &FindingKey) -> Option<&TrackedFinding> {
+        let found = self
+            .by_key
+            .binary_search_by(|&index| self.entries.get(index).map(|(entry_key, _)| entry_key).cmp(&Some(key)));
+        let index = self.by_key.get(found.ok()?)?;
+        self.entries.get(*index).map(|(_, tracked)| tracked)
     }
 
-    /// In the order of their keys.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&FindingKey, &Tracked)> {
-        self.by_key.iter().filter_map(|&place| self.all.get(place)).map(|(key, tracked)| (key, tracked))
+    /// Iterates in key order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&FindingKey, &TrackedFinding)> {
+        self.by_key.iter().filter_map(|&index| self.entries.get(index)).map(|(key, tracked)| (key, tracked))
     }
 
-    /// Opens at once the warnings that still wait, if something that they explain has failed. The machine may fall
-    /// silent before their wait is over.
-    pub(crate) fn open_early(&mut self, now: Now) -> Vec<Record> {
-        let waits =
-            |one: &Tracked| one.rule.class == Class::Risk && one.latch.pending_since().is_some() && !one.stands();
-        let explains = |(key, one): &(FindingKey, Tracked)| {
-            let mut failed = self.all.iter().filter(|(_, other)| other.raised && other.rule.class.hurts());
-            waits(one) && failed.any(|(effect, other)| one.sign(key).explains(&other.sign(effect)))
+    /// Opens pending warnings immediately if something that they explain has failed. The machine may stop responding
+    /// before their debounce time is over.
+    pub(crate) fn open_early(&mut self, now: ClockReading) -> Vec<JournalRecord> {
+        let is_pending_risk = |tracked: &TrackedFinding| {
+            tracked.rule.class == Severity::Risk
+                && tracked.debouncer.pending_since().is_some()
+                && !tracked.is_persistent()
         };
-        let due: Vec<usize> = (0..self.all.len()).filter(|&at| self.all.get(at).is_some_and(explains)).collect();
-        let open = |at: usize| {
-            let (key, one) = self.all.get_mut(at)?;
-            one.early.update(Signal::Raised, Timing::ms(0, 0), now.mono);
-            Some(one.opens(key, now))
+        let explains = |(key, tracked): &(FindingKey, TrackedFinding)| {
+            let mut failed =
+                self.entries.iter().filter(|(_, failure)| failure.is_raised && failure.rule.class.is_failure());
+            is_pending_risk(tracked)
+                && failed.any(|(effect, failure)| tracked.causal_node(key).explains(&failure.causal_node(effect)))
+        };
+        let due: Vec<usize> =
+            (0..self.entries.len()).filter(|&index| self.entries.get(index).is_some_and(explains)).collect();
+        let open = |index: usize| {
+            let (key, tracked) = self.entries.get_mut(index)?;
+            tracked.early_debouncer.update(DebounceSignal::Raised, DebounceTiming::from_millis(0, 0), now.mono);
+            Some(tracked.on_open(key, now))
         };
         due.into_iter().filter_map(open).collect()
     }
 
-    /// Open findings that were not seen lately and have something against them. Either the same fault has ended on
-    /// another node since. Or another fault is seen on the same node, in the same layer or a lower one, and hides this
-    /// one. A warning stands if it is still seen on another node, or if it was seen until that fault began.
-    pub(crate) fn doubted(&self) -> impl Iterator<Item = (&FindingKey, Option<&FindingKey>)> {
-        let seen = move |one: &Tracked| one.stands() && one.unknown.is_none();
-        let doubted = move |(key, one): (&'_ FindingKey, &'_ Tracked)| {
-            let (last, warns) = (one.last_seen()?, !one.rule.class.hurts());
-            let same = || self.all.iter().filter(|(other, _)| other.rule == key.rule && other.subject != key.subject);
-            let ended = |other: &Tracked| !other.stands() && other.closed.is_some_and(|closed| closed.mono > last.mono);
-            let deeper = |other: &Tracked| other.rule.class.hurts() && other.rule.layer() <= one.rule.layer();
-            let follows = |fault: &Tracked| warns && fault.open_since() <= Some(last.mono + SEEN_BEFORE);
-            let hides = |(other, fault): &&(FindingKey, Tracked)| {
-                other.subject == key.subject && other != key && seen(fault) && deeper(fault) && !follows(fault)
+    /// Returns the open findings that were not observed recently and are contradicted, each with the fault that masks
+    /// it, if any. Either the same fault has since ended on another node, or another fault on the same node, in the
+    /// same or a lower layer, masks this one. A warning is not in doubt if it is still observed on another node, or was
+    /// observed until that fault began.
+    pub(crate) fn contradicted(&self) -> impl Iterator<Item = (&FindingKey, Option<&FindingKey>)> {
+        let is_observed = move |tracked: &TrackedFinding| tracked.is_persistent() && tracked.unknown.is_none();
+        let contradicted = move |(key, tracked): (&'_ FindingKey, &'_ TrackedFinding)| {
+            let (last, is_warning) = (tracked.last_seen()?, !tracked.rule.class.is_failure());
+            let same_rule =
+                || self.entries.iter().filter(|(peer, _)| peer.rule == key.rule && peer.subject != key.subject);
+            let closed_since = |peer: &TrackedFinding| {
+                !peer.is_persistent() && peer.closed_at.is_some_and(|closed| closed.mono > last.mono)
             };
-            let hidden_by = self.all.iter().find(hides).map(|(other, _)| other);
-            let stands = warns && same().any(|(_, other)| seen(other));
-            let against = hidden_by.is_some() || same().any(|(_, other)| ended(other));
-            (against && !stands).then_some(hidden_by)
+            let is_lower_fault =
+                |peer: &TrackedFinding| peer.rule.class.is_failure() && peer.rule.layer() <= tracked.rule.layer();
+            let follows =
+                |fault: &TrackedFinding| is_warning && fault.open_since() <= Some(last.mono + PRECURSOR_WINDOW);
+            let masks = |(peer, fault): &&(FindingKey, TrackedFinding)| {
+                peer.subject == key.subject
+                    && peer != key
+                    && is_observed(fault)
+                    && is_lower_fault(fault)
+                    && !follows(fault)
+            };
+            let masked_by = self.entries.iter().find(masks).map(|(peer, _)| peer);
+            let is_confirmed = is_warning && same_rule().any(|(_, peer)| is_observed(peer));
+            let is_contradicted = masked_by.is_some() || same_rule().any(|(_, peer)| closed_since(peer));
+            (is_contradicted && !is_confirmed).then_some(masked_by)
         };
-        self.iter().filter_map(move |(key, one)| Some((key, doubted((key, one))?)))
+        self.iter().filter_map(move |(key, tracked)| Some((key, contradicted((key, tracked))?)))
     }
 
-    /// The keys of those that meet the condition, in order.
-    pub(crate) fn keys_where(&self, condition: fn(&Tracked) -> bool) -> impl Iterator<Item = FindingKey> {
+    /// Returns the keys of the entries that match `condition`, in key order.
+    pub(crate) fn keys_where(&self, condition: fn(&TrackedFinding) -> bool) -> impl Iterator<Item = FindingKey> {
         self.iter().filter(move |(_, tracked)| condition(tracked)).map(|(key, _)| key.clone())
     }
 
-    /// In no particular order.
-    pub(crate) fn values(&self) -> impl Iterator<Item = &Tracked> {
-        self.all.iter().map(|(_, tracked)| tracked)
+    /// Iterates in unspecified order.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &TrackedFinding> {
+        self.entries.iter().map(|(_, tracked)| tracked)
     }
 
-    /// From the lowest layer up.
-    pub(crate) fn ground_up(&mut self) -> impl Iterator<Item = (&FindingKey, &mut Tracked)> {
-        self.all.iter_mut().map(|(key, tracked)| (&*key, tracked))
+    /// Iterates from the lowest layer up.
+    pub(crate) fn iter_mut_bottom_up(&mut self) -> impl Iterator<Item = (&FindingKey, &mut TrackedFinding)> {
+        self.entries.iter_mut().map(|(key, tracked)| (&*key, tracked))
     }
 }

@@ -1,143 +1,187 @@
-//! How a run ends after its step: whether its findings are gone, and whether people reach the API again.
+//! Verifies a run after its step: whether its findings have cleared and the API is reachable again.
 
 use std::time::Duration;
 
-use super::run::{Phase, Run, SELDOM, all_answered};
-use super::{Cluster, Poll};
+use super::run::{ActiveRun, INFREQUENT_INTERVAL, RunPhase, check_probed_since};
+use super::{ClusterEngine, PollContext};
 use crate::action::Action;
-use crate::diagnosis::etcd::word;
+use crate::diagnosis::etcd::voter_state;
 use crate::diagnosis::machine::kubelet_left_stopped;
 use crate::diagnosis::vip::on_sick_node;
-use crate::finding::{FindingKey, Layer};
-use crate::ledger::Effect;
-use crate::observation::{Apiserver, NodeName, ProbeKind, TalosMachine, Target};
-use crate::record::{Record, RunEnd};
-use crate::time::{Human, Now, Tick};
-use crate::view::{Look, View};
+use crate::finding::{FindingKey, StackLayer};
+use crate::ledger::RunEffect;
+use crate::observation::{ApiserverStatus, NodeName, ProbeKind, ProbeTarget, TalosMachine};
+use crate::record::{JournalRecord, RunOutcome};
+use crate::time::{ClockReading, HumanDuration, MonotonicTime};
+use crate::view::{ClusterView, ProbeLookup};
 
-/// A boot time that is later by this many seconds shows another boot.
-const BOOTED_LATER_S: u64 = 15;
-/// A finding that is gone sooner than this was gone with the step.
-const AT_ONCE: Duration = Duration::from_millis(100);
+/// A boot time that is later by more than this many seconds indicates a reboot.
+const BOOT_TIME_TOLERANCE_S: u64 = 15;
+/// A finding that clears sooner than this is reported as cleared immediately.
+const IMMEDIATE: Duration = Duration::from_millis(100);
 
-impl Cluster {
-    /// The run's own restart lost its connection and left the service stopped. So there is nothing to verify, and the
-    /// repair is a run of its own.
-    fn cut_off(&self, run: &Run, now: Now) -> Option<String> {
-        let left = kubelet_left_stopped::RULE.about(&run.patient);
-        let open = self.tracked.get(&left).is_some_and(|one| one.latch.open_since().is_some());
-        let undone = self.past.ledger.undone(&self.id, &run.patient, now).filter(|one| open && one.run == run.id)?;
-        Some(format!("Talos stopped {} on {} and did not start it again", undone.service.id(), run.patient))
+impl ClusterEngine {
+    /// Returns a message if the run's restart lost its connection and left the service stopped. There is nothing to
+    /// verify then, and starting the service is a separate run.
+    fn interrupted_restart(&self, run: &ActiveRun, now: ClockReading) -> Option<String> {
+        let left_stopped = kubelet_left_stopped::RULE.finding_key(&run.target_node);
+        let open = self.tracked.get(&left_stopped).is_some_and(|entry| entry.debouncer.open_since().is_some());
+        let restart = self
+            .history
+            .ledger
+            .interrupted_restart(&self.id, &run.target_node, now)
+            .filter(|entry| open && entry.run == run.id)?;
+        Some(format!("Talos stopped {} on {} and did not start it again", restart.service.id(), run.target_node))
     }
 
-    /// The probes that show whether the findings that called for the run are gone.
-    pub(super) fn verified_by(&self, run: &Run, poll: &Poll) -> Vec<(Target, ProbeKind)> {
+    /// Returns the probes that show whether the run's findings have cleared.
+    pub(super) fn verification_probes(&self, run: &ActiveRun, poll: &PollContext) -> Vec<(ProbeTarget, ProbeKind)> {
         let view = self.view(poll);
-        let reads = run.playbook.verify.cleared.iter().flat_map(|rule| rule.needs(&view, &run.patient));
-        reads.filter(|(_, kind)| self.settings.sources.contains(kind)).collect()
+        let probes = run.playbook.verify.cleared.iter().flat_map(|rule| rule.required_probes(&view, &run.target_node));
+        probes.filter(|(_, kind)| self.settings.enabled_probes.contains(kind)).collect()
     }
 
-    /// The run brought its node's API server back, but the VIP is on another broken node. Returns that node, and since
+    /// If the run restored its node's API server but the VIP is on another unhealthy node, returns that node and since
     /// when that is known.
-    fn not_enough(&self, run: &Run, view: &View<'_>) -> Option<(NodeName, Tick)> {
-        let since = self.tracked.get(&on_sick_node::RULE.about(&run.patient))?.latch.sure_since()?;
-        let ready = |node: &NodeName| view.apiserver_ready(node);
-        let holder = view.vip_holder().filter(|holder| !ready(holder))?;
-        let mut own = run.playbook.verify.keys(&run.patient).filter(|key| key.subject.node().is_some());
-        let for_people = matches!(run.playbook.when.finding.layer(), Layer::Apiserver | Layer::Vip);
-        (for_people && ready(&run.patient) && own.all(|key| self.is_gone(&key))).then(|| (holder.clone(), since))
+    fn unhealthy_vip_holder(&self, run: &ActiveRun, view: &ClusterView<'_>) -> Option<(NodeName, MonotonicTime)> {
+        let since = self.tracked.get(&on_sick_node::RULE.finding_key(&run.target_node))?.debouncer.confirmed_since()?;
+        let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
+        let holder = view.vip_holder().filter(|holder| !is_ready(holder))?;
+        let mut node_findings =
+            run.playbook.verify.finding_keys(&run.target_node).filter(|key| key.subject.node().is_some());
+        let restores_api = matches!(run.playbook.trigger.finding.layer(), StackLayer::Apiserver | StackLayer::Vip);
+        (restores_api && is_ready(&run.target_node) && node_findings.all(|key| self.is_cleared(&key)))
+            .then(|| (holder.clone(), since))
     }
 
-    /// A finding that is seen again but not open yet is not gone either.
-    fn is_gone(&self, key: &FindingKey) -> bool {
-        self.tracked.get(key).is_some_and(|one| !one.may_last())
+    /// A pending or unknown finding does not count as cleared.
+    fn is_cleared(&self, key: &FindingKey) -> bool {
+        self.tracked.get(key).is_some_and(|entry| !entry.may_be_active())
     }
 
-    /// Watches until the findings that called for the run are gone and stay away.
-    pub(super) fn verify(&mut self, mut run: Run, poll: &mut Poll) -> Option<Run> {
+    /// Waits until the run's findings have cleared and stay clear. Returns the run while it is still being verified.
+    pub(super) fn verify_run(&mut self, mut run: ActiveRun, poll: &mut PollContext) -> Option<ActiveRun> {
         let now = poll.now;
-        let Phase::Verifying { ended, mut gone_since } = run.phase else { return Some(run) };
-        if let Some(text) = self.cut_off(&run, now) {
-            self.past.ledger.ended(&run.id, Effect::CuredNothing);
-            poll.batch.records.push(Record::Run { run: run.id, state: RunEnd::CutOff, text, left: None });
+        let RunPhase::Verifying { ended, mut clear_since } = run.phase else { return Some(run) };
+        if let Some(text) = self.interrupted_restart(&run, now) {
+            self.history.ledger.record_effect(&run.id, RunEffect::Ineffective);
+            poll.batch.records.push(JournalRecord::Run {
+                run: run.id,
+                state: RunOutcome::Interrupted,
+                text,
+                unresolved: None,
+            });
             return None;
         }
-        let verify = &run.playbook.verify;
-        let words = verify.words(&run.patient);
-        let (view, reads) = (self.view(poll), self.verified_by(&run, poll));
-        let gone = verify.keys(&run.patient).all(|key| self.is_gone(&key))
-            && all_answered(&self.sight.world, reads.iter(), ended).is_ok();
+        let spec = &run.playbook.verify;
+        let findings = spec.describe(&run.target_node);
+        let (view, probes) = (self.view(poll), self.verification_probes(&run, poll));
+        let cleared = spec.finding_keys(&run.target_node).all(|key| self.is_cleared(&key))
+            && check_probed_since(&self.observed.store, probes.iter(), ended).is_ok();
         let booted = has_booted(view, &run, ended);
-        if let Some((holder, since)) = self.not_enough(&run, &view).filter(|_| booted) {
-            self.past.sick_vip_since = Some(since);
-            if run.playbook.when.finding.layer() != Layer::Vip {
-                self.past.cures.add(&run.id, &run.playbook, &run.patient, now.mono);
+        if let Some((holder, since)) = self.unhealthy_vip_holder(&run, &view).filter(|_| booted) {
+            self.history.unhealthy_vip_since = Some(since);
+            if run.playbook.trigger.finding.layer() != StackLayer::Vip {
+                self.history.recent_repairs.add(&run.id, &run.playbook, &run.target_node, now.mono);
             }
             let text = format!(
                 "the API server of {} is ready, but the VIP is on {holder}, whose API server is not",
-                run.patient
+                run.target_node
             );
-            poll.batch.records.push(Record::Run { run: run.id, state: RunEnd::Helped, text, left: None });
+            poll.batch.records.push(JournalRecord::Run {
+                run: run.id,
+                state: RunOutcome::PartiallyRecovered,
+                text,
+                unresolved: None,
+            });
             return None;
         }
-        let lacks = if booted { still_lacks(&view, &run) } else { Some("has not booted") };
-        if !gone || lacks.is_some() {
-            if now.mono.since(ended) <= verify.within {
-                run.phase = Phase::Verifying { ended, gone_since: None };
+        let shortfall = if booted { remaining_problem(&view, &run) } else { Some("has not booted") };
+        if !cleared || shortfall.is_some() {
+            if now.mono.since(ended) <= spec.within {
+                run.phase = RunPhase::Verifying { ended, clear_since: None };
                 return Some(run);
             }
-            let mut text = format!("{words} did not end within {} after the step", Human(verify.within));
-            if let Some(lacks) = lacks.filter(|_| gone) {
-                text = format!("{} {lacks} {} after the step", run.patient, Human(verify.within));
+            let mut text = format!("{findings} did not end within {} after the step", HumanDuration(spec.within));
+            if let Some(shortfall) = shortfall.filter(|_| cleared) {
+                text = format!("{} {shortfall} {} after the step", run.target_node, HumanDuration(spec.within));
             }
             if let Some(next) = &run.playbook.on_failure {
                 text.push_str(&format!("; next level: {next}"));
             }
-            let left = Some(self.past.escalations.fail(&run.playbook, &run.patient));
-            self.past.ledger.ended(&run.id, Effect::CuredNothing);
-            poll.batch.records.push(Record::Run { run: run.id.clone(), state: RunEnd::Failed, text, left });
+            let unresolved = Some(self.history.escalations.record_failure(&run.playbook, &run.target_node));
+            self.history.ledger.record_effect(&run.id, RunEffect::Ineffective);
+            poll.batch.records.push(JournalRecord::Run {
+                run: run.id.clone(),
+                state: RunOutcome::Failed,
+                text,
+                unresolved,
+            });
             return None;
         }
-        let since = *gone_since.get_or_insert(now.mono);
-        if now.mono.since(since) < verify.steady_for {
-            run.phase = Phase::Verifying { ended, gone_since };
+        let since = *clear_since.get_or_insert(now.mono);
+        if now.mono.since(since) < spec.steady_for {
+            run.phase = RunPhase::Verifying { ended, clear_since };
             return Some(run);
         }
         let took = since.since(ended);
-        let mut text = if took < AT_ONCE {
-            format!("gone at once: {words}")
+        let mut text = if took < IMMEDIATE {
+            format!("gone at once: {findings}")
         } else {
-            format!("gone {} after the action, and not back for {}: {words}", Human(took), Human(verify.steady_for))
+            format!(
+                "gone {} after the action, and not back for {}: {findings}",
+                HumanDuration(took),
+                HumanDuration(spec.steady_for)
+            )
         };
-        let closes = verify.cleared.iter().map(|rule| self.timing(rule).close_after).max().unwrap_or_default();
-        if let Some(usual) = run.action().map(Action::settles_within).filter(|usual| took > *usual + closes + SELDOM) {
-            text.push_str(&format!(". The action takes {} to work, so something else may have helped", Human(usual)));
+        let close_delay = spec.cleared.iter().map(|rule| self.timing(rule).close_after).max().unwrap_or_default();
+        if let Some(settle_time) = run
+            .action()
+            .map(Action::settle_time)
+            .filter(|settle_time| took > *settle_time + close_delay + INFREQUENT_INTERVAL)
+        {
+            text.push_str(&format!(
+                ". The action takes {} to work, so something else may have helped",
+                HumanDuration(settle_time)
+            ));
         }
-        self.past.cures.add(&run.id, &run.playbook, &run.patient, now.mono);
-        poll.batch.records.push(Record::Run { run: run.id.clone(), state: RunEnd::Recovered, text, left: None });
+        self.history.recent_repairs.add(&run.id, &run.playbook, &run.target_node, now.mono);
+        poll.batch.records.push(JournalRecord::Run {
+            run: run.id.clone(),
+            state: RunOutcome::Recovered,
+            text,
+            unresolved: None,
+        });
         None
     }
 }
 
-/// Why the node does not serve although the run's findings may be gone, in words that follow its name. Without a quorum
-/// no node can, so that counts only against a repair of the API server itself.
-fn still_lacks(view: &View<'_>, run: &Run) -> Option<&'static str> {
-    let quorum = view.nodes().iter().any(|node| view.etcd_serving(node));
-    if run.playbook.only_prioritises() || !quorum && run.playbook.when.finding.layer() != Layer::Apiserver {
+/// Returns why the node is not serving although the run's findings may have cleared, as a predicate that follows its
+/// name. No node can serve without quorum, so that counts only against a repair of the API server itself.
+fn remaining_problem(view: &ClusterView<'_>, run: &ActiveRun) -> Option<&'static str> {
+    let has_quorum = view.nodes().iter().any(|node| view.is_etcd_serving(node));
+    if run.playbook.only_raises_cpu_share()
+        || !has_quorum && run.playbook.trigger.finding.layer() != StackLayer::Apiserver
+    {
         return None;
     }
-    let unready = view.get::<Apiserver>(&run.patient).is_ok_and(|server| !server.ready);
+    let unready = view.get::<ApiserverStatus>(&run.target_node).is_ok_and(|server| !server.ready);
     // The VIP was moved because that node is not ready.
-    let unready = unready && run.playbook.when.finding.layer() != Layer::Vip;
-    word::starts(view, &run.patient).then_some("still waits for its etcd").or(unready.then_some("still fails /readyz"))
+    let unready = unready && run.playbook.trigger.finding.layer() != StackLayer::Vip;
+    voter_state::is_starting(view, &run.target_node)
+        .then_some("still waits for its etcd")
+        .or(unready.then_some("still fails /readyz"))
 }
 
-/// A reboot that was asked for has taken place. A boot time that was read after the step shows that: it is later by
-/// more than the corrections of a running clock. Any other step, and a machine that does not report when it booted,
-/// needs no such proof.
-fn has_booted(view: View<'_>, run: &Run, ended: Tick) -> bool {
-    let (true, Some(before)) = (run.action().is_some_and(Action::boots), run.booted_s) else { return true };
-    let Look::Fresh(seen) = view.look_node(&run.patient, ProbeKind::TalosMachine) else { return false };
-    let later = |machine: &TalosMachine| machine.boot_time_s > before.saturating_add(BOOTED_LATER_S);
-    seen.sent >= ended && view.get::<TalosMachine>(&run.patient).is_ok_and(later)
+/// Whether a requested reboot has happened: a boot time read after the step must be later by more than clock
+/// corrections explain. Always `true` for other steps and for machines that do not report their boot time.
+fn has_booted(view: ClusterView<'_>, run: &ActiveRun, ended: MonotonicTime) -> bool {
+    let (true, Some(previous_boot)) = (run.action().is_some_and(Action::boots_machine), run.boot_time_s) else {
+        return true;
+    };
+    let ProbeLookup::Fresh(observation) = view.lookup_node(&run.target_node, ProbeKind::TalosMachine) else {
+        return false;
+    };
+    let is_later = |machine: &TalosMachine| machine.boot_time_s > previous_boot.saturating_add(BOOT_TIME_TOLERANCE_S);
+    observation.sent_at >= ended && view.get::<TalosMachine>(&run.target_node).is_ok_and(is_later)
 }

@@ -1,333 +1,350 @@
-//! The map of causes: the parts of a control plane, what each of them needs, and the ways in which a part is unhealthy.
+//! The causal map: the components of a control plane, their dependencies, and their failure modes.
 //!
-//! A rule names its [`Component`] and its [`Ill`]. [`link`] derives from them which finding can explain which. Whether it
-//! does, at this place and at this time, is for `incident`. The map names causes, and never permits an action.
+//! A rule names its [`Component`] and its [`FailureMode`]. [`causal_link`] derives from them which finding can explain
+//! which. `incident` decides whether it does on a given node at a given time. The map names causes, and never permits
+//! an action.
 
 use std::sync::LazyLock;
 
-use super::{Rule, apiserver, etcd, host, machine, observer, workers};
-use crate::finding::{Class, Layer};
+use super::{DiagnosisRule, apiserver, etcd, host, machine, observer, workers};
+use crate::finding::{Severity, StackLayer};
 
-/// One row of the map.
+/// One component's entry in the causal map.
 #[derive(Debug)]
-pub struct PartSpec {
-    /// The part that this row describes.
-    pub part: Component,
-    /// Its name for people.
+pub struct ComponentSpec {
+    pub component: Component,
+    /// The display name.
     pub name: &'static str,
-    /// The layer in which people see it.
-    pub layer: Layer,
-    /// On which nodes a fault must be to explain a finding of this part that is about the whole cluster.
-    pub reach: Reach,
-    /// What it needs.
-    pub needs: &'static [(Need, &'static [Component])],
+    /// The layer under which the component is displayed.
+    pub layer: StackLayer,
+    /// The nodes on which a fault must be to explain a cluster-wide finding of this component.
+    pub fault_scope: FaultScope,
+    pub dependencies: &'static [(DependencyKind, &'static [Component])],
 }
 
-/// How a part needs another.
+/// How a component depends on another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
-    /// It stops without that part, and so does everything that always needs it.
-    Always,
-    /// A fault there may stop it, but says nothing about the parts above.
-    Directly,
-    /// Only to start and to stay alive: a fault there explains that it is dead, and nothing else.
-    ToLive,
+pub enum DependencyKind {
+    /// The component stops without the dependency, and so do its transitive dependents.
+    Transitive,
+    /// A fault in the dependency may stop the component, but implies nothing about the component's dependents.
+    Direct,
+    /// Needed only to start and keep running: a fault in the dependency explains an exit, and nothing else.
+    Liveness,
 }
 
-/// On which nodes a fault must be to reach the whole cluster.
+/// The nodes on which a fault must be to affect the whole cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reach {
-    /// On any.
-    Any,
-    /// On more than half of them.
-    Most,
-    /// On the one that held the VIP last.
-    Holder,
+pub enum FaultScope {
+    AnyNode,
+    /// More than half of the nodes.
+    Majority,
+    /// The node that last held the VIP.
+    VipHolder,
 }
 
 macro_rules! parts {
     ($($part:ident $name:literal, $layer:ident, $reach:ident $(, $need:ident [$($used:ident),+])*;)+) => {
-        /// The parts, from the ground up. Of findings that are equal in all else, the lowest is the root.
+        /// The components, from the lowest layer up. Among otherwise equal findings, the lowest is the root cause.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Component {
             $(#[doc = $name] $part,)+
         }
 
-        /// Every part, in the order of [`Component`].
-        pub static COMPONENTS: &[PartSpec] = &[$(PartSpec {
-            part: Component::$part,
+        /// Every component, in the order of [`Component`].
+        pub static COMPONENTS: &[ComponentSpec] = &[$(ComponentSpec {
+            component: Component::$part,
             name: $name,
-            layer: Layer::$layer,
-            reach: Reach::$reach,
-            needs: &[$((Need::$need, &[$(Component::$used),+])),*],
+            layer: StackLayer::$layer,
+            fault_scope: FaultScope::$reach,
+            dependencies: &[$((DependencyKind::$need, &[$(Component::$used),+])),*],
         }),+];
     };
 }
 
 parts! {
-    Sight "defib's network", Observer, Any;
-    Own "defib's host and files", Observer, Any;
-    Host "the host", Host, Any;
-    Manager "the hosts' cluster", Host, Any;
-    HostLoad "the host's load", Host, Any;
-    Task "the host's tasks", Host, Any;
-    Balloon "the VM's balloon", Host, Any, Directly [HostLoad];
-    Vm "the VM", Host, Any, Directly [Host, HostLoad, Task], ToLive [Manager];
-    VmNetwork "the VM's network", Host, Any;
-    Cpu "CPU time", Machine, Any;
-    Memory "memory", Machine, Any, Directly [Balloon];
-    Disk "the disks", Machine, Any;
-    Kernel "the kernel", Machine, Any, Directly [Task, Cpu, Memory, Disk];
-    Network "the network", Machine, Any;
-    Clock "the clock", Machine, Any;
-    Machine "the machine", Machine, Any, Always [Vm, VmNetwork], Directly [Host, Task, Cpu, Memory, Disk, Kernel, Network];
-    Talos "Talos's API", Machine, Any, Always [Machine], Directly [Cpu, Memory, Disk, Kernel, Network];
-    Runtime "the container runtime", Machine, Any, Always [Machine], Directly [Cpu, Memory, Disk, Kernel];
-    Kubelet "the kubelet", Machine, Any, Always [Machine, Runtime], Directly [Cpu, Memory, Disk, Kernel];
-    EtcdMemory "etcd's memory", Etcd, Any, Directly [Memory];
-    Wal "etcd's writes to its disk", Etcd, Any, Directly [Task, Cpu, Memory, Disk, Kernel];
-    EtcdTrust "etcd's certificates", Etcd, Any;
-    Member "a member of etcd", Etcd, Any, Always [Machine, EtcdTrust],
-        Directly [Task, Cpu, Memory, Disk, Kernel, Network, Clock, Wal], ToLive [Runtime, EtcdMemory];
-    Peers "etcd's member list", Etcd, Any;
-    Data "etcd's data", Etcd, Any;
-    Store "etcd's quorum", Etcd, Any, Always [Machine, Data, Member], Directly [Task, Cpu, Network, Wal, Peers];
-    Joined "a member's place in etcd", Etcd, Any, Always [Member, Store], Directly [Cpu, Disk, Peers];
-    Spare "etcd's spare members", Etcd, Any, Always [Joined], Directly [Peers];
-    Access "the API servers' way to etcd", Apiserver, Any, Directly [Cpu, Wal, EtcdTrust, Data, Store];
-    ApiTrust "the API servers' certificates", Apiserver, Any;
-    ApiMemory "the API server's memory", Apiserver, Any, Directly [Memory];
-    Api "an API server", Apiserver, Any, Always [Machine, Store, Joined, Access, ApiTrust],
-        Directly [Cpu, Memory, Disk, Kernel, Network, Clock, Wal], ToLive [Runtime, Kubelet, ApiMemory];
-    Controllers "the controller manager", Apiserver, Most, Always [Store, Api],
-        Directly [Cpu, Memory, Wal], ToLive [Runtime, Kubelet];
-    Scheduler "the scheduler", Apiserver, Most, Always [Store, Api], Directly [Cpu, Memory, Wal], ToLive [Runtime, Kubelet];
-    Leases "the nodes' leases", Apiserver, Most, Always [Kubelet, Api], Directly [Vip];
-    Vip "the VIP", Vip, Holder, Always [Machine, Store, Api], Directly [Cpu, Network, Leases];
+    ObserverNetwork "defib's network", Observer, AnyNode;
+    ObserverHost "defib's host and files", Observer, AnyNode;
+    Host "the host", Host, AnyNode;
+    HostCluster "the hosts' cluster", Host, AnyNode;
+    HostLoad "the host's load", Host, AnyNode;
+    HostTask "the host's tasks", Host, AnyNode;
+    Balloon "the VM's balloon", Host, AnyNode, Direct [HostLoad];
+    Vm "the VM", Host, AnyNode, Direct [Host, HostLoad, HostTask], Liveness [HostCluster];
+    VmNetwork "the VM's network", Host, AnyNode;
+    Cpu "CPU time", Machine, AnyNode;
+    Memory "memory", Machine, AnyNode, Direct [Balloon];
+    Disk "the disks", Machine, AnyNode;
+    Kernel "the kernel", Machine, AnyNode, Direct [HostTask, Cpu, Memory, Disk];
+    Network "the network", Machine, AnyNode;
+    Clock "the clock", Machine, AnyNode;
+    Machine "the machine", Machine, AnyNode, Transitive [Vm, VmNetwork], Direct [Host, HostTask, Cpu, Memory, Disk, Kernel, Network];
+    Talos "Talos's API", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel, Network];
+    Runtime "the container runtime", Machine, AnyNode, Transitive [Machine], Direct [Cpu, Memory, Disk, Kernel];
+    Kubelet "the kubelet", Machine, AnyNode, Transitive [Machine, Runtime], Direct [Cpu, Memory, Disk, Kernel];
+    EtcdMemory "etcd's memory", Etcd, AnyNode, Direct [Memory];
+    Wal "etcd's writes to its disk", Etcd, AnyNode, Direct [HostTask, Cpu, Memory, Disk, Kernel];
+    EtcdCerts "etcd's certificates", Etcd, AnyNode;
+    EtcdMember "a member of etcd", Etcd, AnyNode, Transitive [Machine, EtcdCerts],
+        Direct [HostTask, Cpu, Memory, Disk, Kernel, Network, Clock, Wal], Liveness [Runtime, EtcdMemory];
+    EtcdPeers "etcd's member list", Etcd, AnyNode;
+    EtcdData "etcd's data", Etcd, AnyNode;
+    EtcdQuorum "etcd's quorum", Etcd, AnyNode, Transitive [Machine, EtcdData, EtcdMember], Direct [HostTask, Cpu, Network, Wal, EtcdPeers];
+    EtcdMembership "a member's place in etcd", Etcd, AnyNode, Transitive [EtcdMember, EtcdQuorum], Direct [Cpu, Disk, EtcdPeers];
+    EtcdRedundancy "etcd's spare members", Etcd, AnyNode, Transitive [EtcdMembership], Direct [EtcdPeers];
+    EtcdAccess "the API servers' way to etcd", Apiserver, AnyNode, Direct [Cpu, Wal, EtcdCerts, EtcdData, EtcdQuorum];
+    ApiCerts "the API servers' certificates", Apiserver, AnyNode;
+    ApiMemory "the API server's memory", Apiserver, AnyNode, Direct [Memory];
+    Apiserver "an API server", Apiserver, AnyNode, Transitive [Machine, EtcdQuorum, EtcdMembership, EtcdAccess, ApiCerts],
+        Direct [Cpu, Memory, Disk, Kernel, Network, Clock, Wal], Liveness [Runtime, Kubelet, ApiMemory];
+    Controllers "the controller manager", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver],
+        Direct [Cpu, Memory, Wal], Liveness [Runtime, Kubelet];
+    Scheduler "the scheduler", Apiserver, Majority, Transitive [EtcdQuorum, Apiserver], Direct [Cpu, Memory, Wal], Liveness [Runtime, Kubelet];
+    Leases "the nodes' leases", Apiserver, Majority, Transitive [Kubelet, Apiserver], Direct [Vip];
+    Vip "the VIP", Vip, VipHolder, Transitive [Machine, EtcdQuorum, Apiserver], Direct [Cpu, Network, Leases];
 }
 
-/// Which part always needs which, through any steps: by user, then by what it uses.
-static THROUGH: LazyLock<Vec<Vec<bool>>> = LazyLock::new(|| {
-    let of = |user: &PartSpec| {
-        let (mut needed, mut left) = (vec![false; COMPONENTS.len()], vec![user.part]);
-        while let Some(part) = left.pop() {
-            let always = part.spec().needs.iter().filter(|(need, _)| *need == Need::Always).flat_map(|(_, all)| *all);
-            left.extend(always.filter(|used| !std::mem::replace(&mut needed[**used as usize], true)));
+/// Transitive closure of the `Always` dependencies, indexed by dependent, then by dependency.
+static TRANSITIVE_DEPENDENCIES: LazyLock<Vec<Vec<bool>>> = LazyLock::new(|| {
+    let closure_of = |dependent: &ComponentSpec| {
+        let (mut needed, mut pending) = (vec![false; COMPONENTS.len()], vec![dependent.component]);
+        while let Some(component) = pending.pop() {
+            let transitive = component
+                .spec()
+                .dependencies
+                .iter()
+                .filter(|(kind, _)| *kind == DependencyKind::Transitive)
+                .flat_map(|(_, components)| *components);
+            pending
+                .extend(transitive.filter(|dependency| !std::mem::replace(&mut needed[**dependency as usize], true)));
         }
         needed
     };
-    COMPONENTS.iter().map(of).collect()
+    COMPONENTS.iter().map(closure_of).collect()
 });
 
 impl Component {
-    /// Its row in the map.
+    /// Returns this component's entry in the causal map.
     #[must_use]
-    pub fn spec(self) -> &'static PartSpec {
+    pub fn spec(self) -> &'static ComponentSpec {
         // The macro makes `COMPONENTS` and `Component` in the same order.
         &COMPONENTS[self as usize]
     }
 
-    /// How its own row names this part.
-    fn needs(self, used: Component) -> Option<Need> {
-        self.spec().needs.iter().find(|(_, all)| all.contains(&used)).map(|(need, _)| *need)
+    /// Returns how this component directly depends on the given one.
+    fn dependency_on(self, dependency: Component) -> Option<DependencyKind> {
+        self.spec().dependencies.iter().find(|(_, components)| components.contains(&dependency)).map(|(kind, _)| *kind)
     }
 }
 
-/// How a part is unhealthy. That decides what can explain the finding, and what the finding can explain.
+/// How a component fails. Determines what can explain the finding, and what the finding can explain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ill {
-    /// Expired, corrupt, removed: it names its own reason. It stops what needs it.
-    Wrong,
-    /// It refuses or waits. Only a part that has stopped explains that. It stops what needs it.
-    Away,
-    /// It has ended. A shortage explains that, too. From the API server up so does a slow part, because Kubernetes ends
-    /// slow pods. It stops what needs it.
-    Dead,
-    /// It is there and does not answer. Anything beneath explains that. It stops what needs it.
-    Silent,
-    /// It is used up, or has errors. That makes a fault of its direct users likely.
-    Short,
-    /// It takes too long. That makes a fault of its direct users likely.
+pub enum FailureMode {
+    /// Expired, corrupt or removed: the finding is its own cause. Stops dependents.
+    Invalid,
+    /// Refuses requests or waits. Only a stopped component explains that. Stops dependents.
+    Unavailable,
+    /// The process has exited. A resource shortage also explains that. From the API server up, so does a slow
+    /// component, because Kubernetes kills slow pods. Stops dependents.
+    Exited,
+    /// Present but unresponsive. Any fault in a dependency explains that. Stops dependents.
+    Unresponsive,
+    /// Exhausted or reporting errors. Makes a fault of direct dependents likely.
+    Exhausted,
+    /// Too slow. Makes a fault of direct dependents likely.
     Slow,
-    /// Anything beneath explains it, and it explains nothing.
-    Aside,
-    /// It has neither a cause nor an effect.
-    Apart,
+    /// Explained by any fault in a dependency; explains nothing itself.
+    SymptomOnly,
+    /// Has neither a cause nor an effect.
+    Standalone,
 }
 
-impl Ill {
-    /// It stops what needs it.
+impl FailureMode {
     #[must_use]
-    pub fn is_out(self) -> bool {
-        matches!(self, Ill::Wrong | Ill::Away | Ill::Dead | Ill::Silent)
+    pub fn stops_dependents(self) -> bool {
+        matches!(
+            self,
+            FailureMode::Invalid | FailureMode::Unavailable | FailureMode::Exited | FailureMode::Unresponsive
+        )
     }
 }
 
 /// When a cause explains its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Link {
-    /// Whichever was seen first: an API server cannot be ready without etcd.
+pub enum CausalLink {
+    /// Regardless of which was observed first: an API server cannot be ready without etcd.
     Always,
     /// If the cause began first.
-    IfFirst,
-    /// If the cause began first, and is fresh or grave. A weakness with which a cluster has lived for long is no reason
-    /// for what happens now.
-    IfFresh,
+    IfEarlier,
+    /// If the cause began first, and is recent or severe. A long-standing weakness does not explain a new fault.
+    IfRecent,
 }
 
-/// A link that the parts do not give, or give wrongly.
+/// Overrides the link that the component dependencies would give.
 #[derive(Debug)]
-pub struct Exception {
+pub struct LinkOverride {
     /// The findings that are, or are not, the cause.
-    pub causes: &'static [&'static Rule],
-    /// Their effects.
-    pub effects: &'static [&'static Rule],
-    /// What holds instead; `None`: they explain none of these.
-    pub link: Option<Link>,
+    pub causes: &'static [&'static DiagnosisRule],
+    pub effects: &'static [&'static DiagnosisRule],
+    /// The link to use instead; `None` if the causes explain none of the effects.
+    pub link: Option<CausalLink>,
     /// The reason, in a sentence.
-    pub why: &'static str,
+    pub rationale: &'static str,
 }
 
-/// Every exception.
-pub static EXCEPTIONS: &[Exception] = &[
-    Exception {
+pub static LINK_OVERRIDES: &[LinkOverride] = &[
+    LinkOverride {
         causes: &[&etcd::no_space::RULE],
         effects: &[&etcd::no_leader::RULE, &etcd::quorum_lost::RULE, &etcd::leader_flapping::RULE],
         link: None,
-        why: "A full etcd still elects its leader, and serves reads.",
+        rationale: "A full etcd still elects its leader, and serves reads.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&etcd::learner_stuck::RULE],
         effects: &[&etcd::member_down::RULE],
-        link: Some(Link::Always),
-        why: "A learner that is left in the member list keeps its own node from joining.",
+        link: Some(CausalLink::Always),
+        rationale: "A learner that is left in the member list keeps its own node from joining.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&etcd::member_down::RULE],
         effects: &[&etcd::learner_stuck::RULE],
         link: None,
-        why: "A learner that has ended for any other reason is not reported as stuck.",
+        rationale: "A learner that has ended for any other reason is not reported as stuck.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&etcd::slow_disk::RULE],
         effects: &[&etcd::leader_flapping::RULE],
-        link: Some(Link::IfFirst),
-        why: "Elections add up slowly, so they show long after the disk became slow.",
+        link: Some(CausalLink::IfEarlier),
+        rationale: "Elections add up slowly, so they show long after the disk became slow.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&etcd::near_quota::RULE],
         effects: &[&etcd::slow_disk::RULE],
-        link: Some(Link::IfFirst),
-        why: "A very large database makes commits slow on a disk that still syncs the log fast.",
+        link: Some(CausalLink::IfEarlier),
+        rationale: "A very large database makes commits slow on a disk that still syncs the log fast.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&apiserver::slow::RULE],
         effects: &[&apiserver::not_ready::RULE],
         link: None,
-        why: "An API server that is not ready names the check that fails. That check is nearer to the cause.",
+        rationale: "An API server that is not ready names the check that fails. That check is nearer to the cause.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&machine::memory_short::RULE],
         effects: &[&etcd::oom_killed::RULE, &apiserver::oom_killed::RULE],
-        link: Some(Link::IfFirst),
-        why: "A kill proves that the shortage matters, however old it is.",
+        link: Some(CausalLink::IfEarlier),
+        rationale: "A kill proves that the shortage matters, however old it is.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&apiserver::oom_killed::RULE],
         effects: &[&apiserver::not_ready::RULE, &apiserver::hung::RULE],
-        link: Some(Link::IfFresh),
-        why: "After a kill an API server starts again, and that is slow on a machine without memory.",
+        link: Some(CausalLink::IfRecent),
+        rationale: "After a kill an API server starts again, and that is slow on a machine without memory.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&host::vm_busy::RULE],
         effects: &[&host::vm_paused::RULE],
-        link: Some(Link::IfFirst),
-        why: "A backup or a migration pauses its VM on purpose.",
+        link: Some(CausalLink::IfEarlier),
+        rationale: "A backup or a migration pauses its VM on purpose.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&machine::clock_source_unstable::RULE],
         effects: &[&machine::clock_skewed::RULE],
-        link: Some(Link::Always),
-        why: "An unstable clock source harms nothing but the time.",
+        link: Some(CausalLink::Always),
+        rationale: "An unstable clock source harms nothing but the time.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&machine::unreachable::RULE, &machine::frozen::RULE],
         effects: &[&apiserver::followed_node::RULE],
-        link: Some(Link::IfFirst),
-        why: "No API server should need another node. This finding shows that they do.",
+        link: Some(CausalLink::IfEarlier),
+        rationale: "No API server should need another node. This finding shows that they do.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&machine::leaving::RULE],
         effects: &[&etcd::member_removed::RULE, &host::vm_stopped::RULE, &host::vm_destroyed::RULE],
-        link: Some(Link::Always),
-        why: "Cluster API removes the member of a Machine that it deletes, and then stops and destroys its VM.",
+        link: Some(CausalLink::Always),
+        rationale: "Cluster API removes the member of a Machine that it deletes, and then stops and destroys its VM.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&machine::unconfigured::RULE],
         effects: &[&observer::trust_mismatch::RULE],
-        link: Some(Link::Always),
-        why: "A Talos without a configuration makes a CA of its own.",
+        link: Some(CausalLink::Always),
+        rationale: "A Talos without a configuration makes a CA of its own.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&host::vm_destroyed::RULE],
         effects: &[&observer::hypervisor_unusable::RULE],
-        link: Some(Link::Always),
-        why: "defib no longer finds a VM that was destroyed.",
+        link: Some(CausalLink::Always),
+        rationale: "defib no longer finds a VM that was destroyed.",
     },
-    Exception {
+    LinkOverride {
         causes: &[&workers::vm_ended::RULE, &workers::starved::RULE, &workers::memory_short::RULE],
         effects: &[&workers::lost::RULE, &workers::flapping::RULE],
-        link: Some(Link::Always),
-        why: "defib asks a worker only after it was lost. Its fault says nothing about the control plane.",
+        link: Some(CausalLink::Always),
+        rationale: "defib asks a worker only after it was lost. Its fault says nothing about the control plane.",
     },
 ];
 
-/// When one finding can explain another; `None`: never.
+/// Returns the condition under which `cause` explains `effect`, or `None` if it never does.
 #[must_use]
-pub fn link(cause: &Rule, effect: &Rule) -> Option<Link> {
-    let names = |rules: &[&Rule], rule: &Rule| rules.iter().any(|one| std::ptr::eq(*one, rule));
-    if let Some(row) = EXCEPTIONS.iter().find(|row| names(row.causes, cause) && names(row.effects, effect)) {
+pub fn causal_link(cause: &DiagnosisRule, effect: &DiagnosisRule) -> Option<CausalLink> {
+    let contains =
+        |rules: &[&DiagnosisRule], rule: &DiagnosisRule| rules.iter().any(|candidate| std::ptr::eq(*candidate, rule));
+    if let Some(row) = LINK_OVERRIDES.iter().find(|row| contains(row.causes, cause) && contains(row.effects, effect)) {
         return row.link;
     }
-    if effect.ill == Ill::Apart || effect.class == Class::Advice || std::ptr::eq(cause, effect) {
+    if effect.failure_mode == FailureMode::Standalone || effect.class == Severity::Advice || std::ptr::eq(cause, effect)
+    {
         return None;
     }
-    // Whatever defib saw last, it cannot see that end while it is cut off.
-    if cause.part == Component::Sight {
-        return Some(Link::Always);
+    // While defib is cut off, it cannot observe the end of any open finding.
+    if cause.component == Component::ObserverNetwork {
+        return Some(CausalLink::Always);
     }
-    // Within one part, the table's order decides.
-    let before = || super::ALL.iter().find(|one| names(&[cause, effect], one)).is_some_and(|it| it.name == cause.name);
-    let direct = match effect.part.needs(cause.part) {
-        Some(Need::ToLive) => effect.ill == Ill::Dead,
-        Some(Need::Always | Need::Directly) => true,
-        None => cause.part == effect.part && before(),
+    // Within one component, the order of the rule table decides.
+    let cause_is_first = || {
+        super::ALL_RULES
+            .iter()
+            .find(|candidate| contains(&[cause, effect], candidate))
+            .is_some_and(|first| first.name == cause.name)
     };
-    let likely = match (cause.ill, effect.ill) {
-        (_, Ill::Wrong) | (Ill::Aside | Ill::Apart, _) | (Ill::Short | Ill::Slow, Ill::Away) => false,
-        (Ill::Slow, Ill::Dead) => effect.layer() >= Layer::Apiserver,
-        (Ill::Short | Ill::Slow, _) => true,
-        _ => return (direct || THROUGH[effect.part as usize][cause.part as usize]).then_some(Link::Always),
+    let direct = match effect.component.dependency_on(cause.component) {
+        Some(DependencyKind::Liveness) => effect.failure_mode == FailureMode::Exited,
+        Some(DependencyKind::Transitive | DependencyKind::Direct) => true,
+        None => cause.component == effect.component && cause_is_first(),
     };
-    (direct && likely).then_some(Link::IfFresh)
+    let likely = match (cause.failure_mode, effect.failure_mode) {
+        (_, FailureMode::Invalid)
+        | (FailureMode::SymptomOnly | FailureMode::Standalone, _)
+        | (FailureMode::Exhausted | FailureMode::Slow, FailureMode::Unavailable) => false,
+        (FailureMode::Slow, FailureMode::Exited) => effect.layer() >= StackLayer::Apiserver,
+        (FailureMode::Exhausted | FailureMode::Slow, _) => true,
+        _ => {
+            return (direct || TRANSITIVE_DEPENDENCIES[effect.component as usize][cause.component as usize])
+                .then_some(CausalLink::Always);
+        }
+    };
+    (direct && likely).then_some(CausalLink::IfRecent)
 }
 
-/// The findings that can explain this one, from the ground up.
-pub fn causes(effect: &Rule) -> impl Iterator<Item = (&'static Rule, Link)> {
-    super::ALL.iter().filter_map(move |cause| Some((*cause, link(cause, effect)?)))
+/// Returns the rules that can explain `effect`, from the lowest layer up.
+pub fn possible_causes(effect: &DiagnosisRule) -> impl Iterator<Item = (&'static DiagnosisRule, CausalLink)> {
+    super::ALL_RULES.iter().filter_map(move |cause| Some((*cause, causal_link(cause, effect)?)))
 }
 
-/// Whether one finding can lead to the other, through any others.
-pub(crate) fn leads_to(cause: &Rule, effect: &'static Rule) -> bool {
+/// Whether `cause` can lead to `effect`, directly or through other findings.
+pub(crate) fn can_cause(cause: &DiagnosisRule, effect: &'static DiagnosisRule) -> bool {
     let mut reached = vec![effect];
     let mut next = 0;
-    while let Some(one) = reached.get(next).copied() {
-        if link(cause, one).is_some() {
+    while let Some(current) = reached.get(next).copied() {
+        if causal_link(cause, current).is_some() {
             return true;
         }
-        let new = causes(one).map(|(rule, _)| rule).filter(|rule| reached.iter().all(|known| known.name != rule.name));
-        let new: Vec<_> = new.collect();
-        reached.extend(new);
+        let unvisited = possible_causes(current)
+            .map(|(rule, _)| rule)
+            .filter(|rule| reached.iter().all(|known| known.name != rule.name));
+        let unvisited: Vec<_> = unvisited.collect();
+        reached.extend(unvisited);
         next += 1;
     }
     false
@@ -336,36 +353,42 @@ pub(crate) fn leads_to(cause: &Rule, effect: &'static Rule) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagnosis::ALL;
+    use crate::diagnosis::ALL_RULES;
 
     #[test]
-    fn a_part_needs_only_parts_beneath_it_and_every_part_has_a_finding() {
+    fn components_depend_only_on_lower_ones_and_each_has_a_rule() {
         for row in COMPONENTS {
-            let above = row.needs.iter().flat_map(|(_, all)| *all).filter(|used| **used >= row.part);
+            let higher = row
+                .dependencies
+                .iter()
+                .flat_map(|(_, components)| *components)
+                .filter(|dependency| **dependency >= row.component);
             // Kubelets renew their leases at the VIP, and kube-vip writes as they do. The earlier one is the cause.
-            let allowed: &[&Component] = if row.part == Component::Leases { &[&Component::Vip] } else { &[] };
-            assert_eq!(Vec::from_iter(above), allowed, "{}", row.name);
-            assert!(ALL.iter().any(|rule| rule.part == row.part), "{}", row.name);
+            let allowed: &[&Component] = if row.component == Component::Leases { &[&Component::Vip] } else { &[] };
+            assert_eq!(Vec::from_iter(higher), allowed, "{}", row.name);
+            assert!(ALL_RULES.iter().any(|rule| rule.component == row.component), "{}", row.name);
         }
         assert!(COMPONENTS.is_sorted_by_key(|row| row.layer));
     }
 
     #[test]
-    fn advice_is_apart_and_a_loss_is_never_a_weakness() {
-        for rule in ALL {
-            assert!(rule.class != Class::Advice || rule.ill == Ill::Apart, "{}", rule.name);
-            assert!(!rule.class.hurts() || rule.ill.is_out(), "{}", rule.name);
+    fn advice_is_standalone_and_degradations_stop_dependents() {
+        for rule in ALL_RULES {
+            assert!(rule.class != Severity::Advice || rule.failure_mode == FailureMode::Standalone, "{}", rule.name);
+            assert!(!rule.class.is_failure() || rule.failure_mode.stops_dependents(), "{}", rule.name);
         }
     }
 
     #[test]
-    fn a_weakness_reaches_its_direct_users_and_a_loss_reaches_everything_above() {
-        let link = |cause, effect| link(super::super::rule(cause).unwrap(), super::super::rule(effect).unwrap());
-        assert_eq!(link("machine-memory-short", "apiserver-down"), Some(Link::IfFresh));
+    fn shortages_affect_direct_dependents_and_outages_affect_all_dependents() {
+        let link = |cause, effect| {
+            causal_link(super::super::find_rule(cause).unwrap(), super::super::find_rule(effect).unwrap())
+        };
+        assert_eq!(link("machine-memory-short", "apiserver-down"), Some(CausalLink::IfRecent));
         assert_eq!(link("machine-memory-short", "vip-lost"), None);
-        assert_eq!(link("etcd-member-down", "vip-lost"), Some(Link::Always));
+        assert_eq!(link("etcd-member-down", "vip-lost"), Some(CausalLink::Always));
         assert_eq!(link("etcd-slow-disk", "etcd-member-down"), None);
-        assert_eq!(link("kubelet-down", "apiserver-down"), Some(Link::Always));
+        assert_eq!(link("kubelet-down", "apiserver-down"), Some(CausalLink::Always));
         assert_eq!(link("kubelet-down", "apiserver-hung"), None);
         assert_eq!(link("host-unreachable", "apiserver-down"), None, "the machine itself answers");
         assert_eq!(link("machine-unreachable", "etcd-corrupt"), None);

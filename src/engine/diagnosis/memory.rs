@@ -1,4 +1,4 @@
-//! Why a machine's memory ran out, and how much it needs: what the rules about memory have in common.
+//! Shared logic of the memory rules: why a machine ran out of memory, and how much it needs.
 //!
 //! Source: incident B of 2025-04. The kernel killed an API server of 1.5 GiB on a machine of 3 GiB. With 5 GiB it kept
 //! running. So defib proposes 5/3 of what a machine has, or more if the killed process could not double in that.
@@ -6,222 +6,234 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::place::{self, Values};
-use crate::observation::{APISERVER, MemoryUser, NodeName, OomKill, OomReport, RanOut, TalosMachine};
-use crate::time::Human;
-use crate::view::View;
-use crate::world::memory::{Trend, is_larger};
+use super::place::{self, PlaceholderValues};
+use crate::observation::{APISERVER, MemoryConsumer, NodeName, OomKill, OomReport, OomScope, TalosMachine};
+use crate::store::memory::{MemoryTrend, is_larger};
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
 /// The name of etcd's process.
 pub(crate) const ETCD: &str = "etcd";
 pub(crate) const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
-/// Figures of a smaller machine are in MiB.
-const IN_GIB_FROM: u64 = 2 * GIB;
-/// At most this many users of the memory are named.
-const NAMED_MAX: usize = 4;
+/// Sizes on a smaller machine are shown in MiB.
+const GIB_DISPLAY_MIN: u64 = 2 * GIB;
+/// Maximum number of memory consumers to list.
+const MAX_LISTED_PROCESSES: usize = 4;
 /// This share of the memory should stay available: `machine-memory-short` clears there by default.
 const SPARE_PERCENT: u64 = 15;
 /// This share must be left if the killed process doubles: `machine-memory-short` opens below it by default.
-const LEFT_PERCENT: u64 = 10;
+const MIN_FREE_PERCENT: u64 = 10;
 
 /// How much memory a machine should get, and why.
 #[derive(Clone, Copy, Debug)]
-pub struct Advice<'a> {
-    /// What it has, as a person would say it.
-    pub has_bytes: u64,
-    /// What it should have: whole MiB, rounded up as a person would.
-    pub needs_bytes: u64,
+pub struct MemoryAdvice<'a> {
+    /// The machine's nominal size.
+    pub current_bytes: u64,
+    /// The recommended size: whole MiB, rounded up to a common size.
+    pub recommended_bytes: u64,
     kill: Option<&'a OomKill>,
 }
 
-impl<'a> Advice<'a> {
-    /// For a machine whose kernel reports this total, after a kill or before one.
+impl<'a> MemoryAdvice<'a> {
+    /// Computes the advice from the total that the kernel reports and the last OOM kill, if any.
     #[must_use]
-    pub fn new(kill: Option<&'a OomKill>, total_bytes: u64) -> Advice<'a> {
-        let has_bytes = nominal(total_bytes);
-        let killed = kill.map_or(0, |kill| kill.rss_bytes);
+    pub fn new(kill: Option<&'a OomKill>, total_bytes: u64) -> MemoryAdvice<'a> {
+        let current_bytes = nominal_size(total_bytes);
+        let victim_bytes = kill.map_or(0, |kill| kill.rss_bytes);
         let used = kill.and_then(|kill| kill.report.as_ref()).map_or(0, |report| report.used_bytes);
-        // A table counts shared pages once for each process.
-        let doubled = used.max(killed).min(has_bytes).saturating_add(killed.min(has_bytes));
-        let least = (has_bytes.saturating_mul(5) / 3).max(doubled.saturating_mul(100) / (100 - LEFT_PERCENT));
-        let step = if has_bytes < IN_GIB_FROM { 128 * MIB } else { GIB.max(1 << least.ilog2().saturating_sub(2)) };
-        Advice { has_bytes, needs_bytes: rounded_up(least, step), kill }
+        // The OOM process table counts shared pages once per process.
+        let doubled = used.max(victim_bytes).min(current_bytes).saturating_add(victim_bytes.min(current_bytes));
+        let minimum = (current_bytes.saturating_mul(5) / 3).max(doubled.saturating_mul(100) / (100 - MIN_FREE_PERCENT));
+        let step =
+            if current_bytes < GIB_DISPLAY_MIN { 128 * MIB } else { GIB.max(1 << minimum.ilog2().saturating_sub(2)) };
+        MemoryAdvice { current_bytes, recommended_bytes: round_up(minimum, step), kill }
     }
 
     /// `3 GiB → 5 GiB: API server 1.5, etcd 0.4, others 0.9`.
-    pub(crate) fn figures(&self) -> String {
-        let in_gib = self.has_bytes >= IN_GIB_FROM;
-        let change = format!("{} → {}", size(self.has_bytes, in_gib), size(self.needs_bytes, in_gib));
+    pub(crate) fn summary(&self) -> String {
+        let in_gib = self.current_bytes >= GIB_DISPLAY_MIN;
+        let change =
+            format!("{} → {}", format_size(self.current_bytes, in_gib), format_size(self.recommended_bytes, in_gib));
         let Some(kill) = self.kill else { return change };
-        let victim = [MemoryUser { name: kill.process.clone(), bytes: kill.rss_bytes, score_adj: 0 }];
-        let table = kill.report.as_ref().filter(|report| !report.users.is_empty());
-        let (users, used) = table.map_or((&victim[..], 0), |report| (&report.users[..], report.used_bytes));
-        let matters = |bytes: u64| bytes > self.has_bytes / 40;
-        let named = || users.iter().filter(|user| matters(user.bytes)).take(NAMED_MAX);
-        let others = named().fold(used, |left, user| left.saturating_sub(user.bytes));
-        let all = named().map(|user| (called(&user.name), user.bytes));
-        let all = all.chain(matters(others).then(|| ("others".to_owned(), others)));
-        let all: Vec<String> = all.map(|(name, bytes)| format!("{name} {}", number(bytes, in_gib))).collect();
-        if all.is_empty() { change } else { format!("{change}: {}", all.join(", ")) }
+        let victim = [MemoryConsumer { name: kill.process.clone(), bytes: kill.rss_bytes, score_adj: 0 }];
+        let table = kill.report.as_ref().filter(|report| !report.top_consumers.is_empty());
+        let (users, used) = table.map_or((&victim[..], 0), |report| (&report.top_consumers[..], report.used_bytes));
+        let is_significant = |bytes: u64| bytes > self.current_bytes / 40;
+        let listed = || users.iter().filter(|user| is_significant(user.bytes)).take(MAX_LISTED_PROCESSES);
+        let others = listed().fold(used, |rest, user| rest.saturating_sub(user.bytes));
+        let entries = listed().map(|user| (display_name(&user.name), user.bytes));
+        let entries = entries.chain(is_significant(others).then(|| ("others".to_owned(), others)));
+        let entries: Vec<String> =
+            entries.map(|(name, bytes)| format!("{name} {}", format_number(bytes, in_gib))).collect();
+        if entries.is_empty() { change } else { format!("{change}: {}", entries.join(", ")) }
     }
 
     /// The API server's memory request: a quarter more than it used, and at least 2 of 5 GiB, or that share of a
     /// smaller machine. The kubelet lowers `oom_score_adj` by the request's share of the machine.
     fn request_bytes(&self) -> u64 {
         let used = self.kill.map_or(0, |kill| {
-            let listed = kill.report.iter().flat_map(|report| &report.users).find(|user| user.name == APISERVER);
+            let listed =
+                kill.report.iter().flat_map(|report| &report.top_consumers).find(|user| user.name == APISERVER);
             if kill.process == APISERVER { kill.rss_bytes } else { listed.map_or(0, |user| user.bytes) }
         });
-        let least = (used.min(self.has_bytes) / 4 * 5).max((self.needs_bytes / 5 * 2).min(2 * GIB));
-        rounded_up(least, if self.has_bytes < IN_GIB_FROM { 64 * MIB } else { 512 * MIB })
+        let minimum = (used.min(self.current_bytes) / 4 * 5).max((self.recommended_bytes / 5 * 2).min(2 * GIB));
+        round_up(minimum, if self.current_bytes < GIB_DISPLAY_MIN { 64 * MIB } else { 512 * MIB })
     }
 }
 
-/// What to do after a kill on a machine whose kernel reports this total, as a sentence without its full stop:
-/// `Give cp1 more memory, 3 GiB → 5 GiB: API server 1.5, etcd 0.4, others 0.9`. If a pod reached its own limit, the
-/// sentence is about that limit.
+/// Returns what to do after an OOM kill, as a sentence without its full stop: `Give cp1 more memory, 3 GiB → 5 GiB: API
+/// server 1.5, etcd 0.4, others 0.9`. `total_bytes` is the total that the kernel reports. If a pod reached its own
+/// limit, the sentence is about that limit.
 #[must_use]
-pub fn advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
-    let Some(limit) = own_limit(kill) else {
-        return format!("Give {node} more memory, {}", Advice::new(Some(kill), total_bytes).figures());
+pub fn format_advice(node: &str, kill: &OomKill, total_bytes: u64) -> String {
+    let Some(limit) = reached_pod_limit(kill) else {
+        return format!("Give {node} more memory, {}", MemoryAdvice::new(Some(kill), total_bytes).summary());
     };
-    let [from, to] = [limit, raised_limit(limit)].map(|bytes| size(bytes, limit >= IN_GIB_FROM));
-    format!("Raise the memory limit of {} on {node}, {from} → {to}", called(&kill.process))
+    let [from, to] = [limit, raised_limit(limit)].map(|bytes| format_size(bytes, limit >= GIB_DISPLAY_MIN));
+    format!("Raise the memory limit of {} on {node}, {from} → {to}", display_name(&kill.process))
 }
 
 /// The limit of the killed process's pod, if the pod reached it.
 #[must_use]
-pub fn own_limit(kill: &OomKill) -> Option<u64> {
-    kill.report.as_ref().filter(|report| report.ran_out == RanOut::Pod)?.limit_bytes
+pub fn reached_pod_limit(kill: &OomKill) -> Option<u64> {
+    kill.report.as_ref().filter(|report| report.scope == OomScope::Pod)?.limit_bytes
 }
 
 fn raised_limit(bytes: u64) -> u64 {
-    rounded_up(bytes.saturating_mul(2), 64 * MIB)
+    round_up(bytes.saturating_mul(2), 64 * MIB)
 }
 
-/// The kills on a node, each with how long ago, the oldest first; `None`: unknown. A kill no longer counts when the
-/// machine has more memory than it had then.
-pub(crate) fn kills<'a>(view: &View<'a>, node: &NodeName) -> Option<Vec<(&'a OomKill, Duration)>> {
+/// Returns a node's OOM kills with their ages, oldest first, or `None` if unknown. Omits kills from before the machine
+/// got more memory.
+pub(crate) fn relevant_oom_kills<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<Vec<(&'a OomKill, Duration)>> {
     let mut kills = view.oom_kills(node)?;
-    if let Some(history) = view.world.memory.of(node) {
-        kills.retain(|(kill, ago)| {
-            let then = logged_size(kill).or_else(|| history.size_at(*ago, view.now));
-            !history.size().zip(then).is_some_and(|(now, then)| is_larger(now, then))
+    if let Some(history) = view.store.memory.get(node) {
+        kills.retain(|(kill, age)| {
+            let size_at_kill = reported_machine_size(kill).or_else(|| history.size_at(*age, view.now));
+            !history
+                .size()
+                .zip(size_at_kill)
+                .is_some_and(|(current_size, size_at_kill)| is_larger(current_size, size_at_kill))
         });
     }
     Some(kills)
 }
 
-/// The machine's size by the kernel's report.
-fn logged_size(kill: &OomKill) -> Option<u64> {
-    kill.report.as_ref().filter(|report| report.ran_out == RanOut::Machine)?.limit_bytes
+/// Returns the machine's size according to the kernel's OOM report.
+fn reported_machine_size(kill: &OomKill) -> Option<u64> {
+    kill.report.as_ref().filter(|report| report.scope == OomScope::Machine)?.limit_bytes
 }
 
-/// Whether the control plane cannot do without the killed process.
-pub(crate) fn is_vital(kill: &OomKill) -> bool {
+/// Whether the killed process is essential to the control plane.
+pub(crate) fn is_critical_process(kill: &OomKill) -> bool {
     [APISERVER, ETCD].contains(&kill.process.as_str())
 }
 
-/// The placeholders of the steps about a node's memory. `within`: older kills do not count.
-pub(crate) fn values(view: &View<'_>, node: &NodeName, within: Duration) -> Values {
-    let history = view.world.memory.of(node);
-    let kills = kills(view, node).unwrap_or_default();
-    let lately = || kills.iter().rev().filter(|(_, ago)| *ago < within).map(|(kill, _)| *kill);
-    let vital = lately().find(|kill| is_vital(kill));
-    let Some(total) = history.and_then(|history| history.size()).or_else(|| logged_size(vital?)) else {
-        return Values::new();
+/// Returns the placeholder values for the steps about a node's memory. Ignores kills older than `within`.
+pub(crate) fn placeholder_values(view: &ClusterView<'_>, node: &NodeName, within: Duration) -> PlaceholderValues {
+    let history = view.store.memory.get(node);
+    let kills = relevant_oom_kills(view, node).unwrap_or_default();
+    let recent_kills = || kills.iter().rev().filter(|(_, age)| *age < within).map(|(kill, _)| *kill);
+    let critical_kill = recent_kills().find(|kill| is_critical_process(kill));
+    let Some(total) = history.and_then(|history| history.size()).or_else(|| reported_machine_size(critical_kill?))
+    else {
+        return PlaceholderValues::new();
     };
-    // The table of a small cgroup does not show who uses the machine.
-    let wide = |report: &OomReport| report.ran_out != RanOut::Pod && report.limit_bytes >= Some(total / 2);
-    let other = || lately().find(|kill| kill.report.as_ref().is_some_and(wide));
-    let limit = vital.filter(|kill| kill.process == APISERVER).and_then(own_limit);
-    let advice = Advice::new(vital.filter(|_| limit.is_none()).or_else(other), total);
+    // The process table of a small cgroup does not show the machine's memory consumers.
+    let is_machine_wide = |report: &OomReport| report.scope != OomScope::Pod && report.limit_bytes >= Some(total / 2);
+    let other_kill = || recent_kills().find(|kill| kill.report.as_ref().is_some_and(is_machine_wide));
+    let limit = critical_kill.filter(|kill| kill.process == APISERVER).and_then(reached_pod_limit);
+    let advice = MemoryAdvice::new(critical_kill.filter(|_| limit.is_none()).or_else(other_kill), total);
     let spare = total / 100 * SPARE_PERCENT;
-    let short = view.get::<TalosMachine>(node).is_ok_and(|machine| machine.memory_available_bytes < spare);
-    let given = vital.is_none() && history.is_some_and(|history| history.was_enlarged(view.now));
-    let suffices = !short && (given || limit.is_some());
-    let unless = |needless: bool, value: String| if needless { String::new() } else { value };
-    let named = advice.kill.map(|_| (place::SEE_USERS, String::new()));
-    let killed = advice.kill.map_or("", |_| ". That much was in use at the last kill. Without more, the kills go on");
-    let figures = [
-        (place::MEMORY_FIGURES, format!(", {}{killed}", advice.figures())),
-        (place::MIB, unless(suffices, (advice.needs_bytes / MIB).to_string())),
-        (place::REQUEST, unless(limit.is_some(), quantity(advice.request_bytes()))),
-        (place::LIMIT, limit.map(raised_limit).map(quantity).unwrap_or_default()),
+    let is_short = view.get::<TalosMachine>(node).is_ok_and(|machine| machine.memory_available_bytes < spare);
+    let was_enlarged = critical_kill.is_none() && history.is_some_and(|history| history.was_enlarged(view.now));
+    let suffices = !is_short && (was_enlarged || limit.is_some());
+    let empty_if = |needless: bool, value: String| if needless { String::new() } else { value };
+    let see_users = advice.kill.map(|_| (place::SEE_CONSUMERS, String::new()));
+    let kill_note =
+        advice.kill.map_or("", |_| ". That much was in use at the last kill. Without more, the kills go on");
+    let entries = [
+        (place::MEMORY_SUMMARY, format!(", {}{kill_note}", advice.summary())),
+        (place::MEMORY_MIB, empty_if(suffices, (advice.recommended_bytes / MIB).to_string())),
+        (place::MEMORY_REQUEST, empty_if(limit.is_some(), format_quantity(advice.request_bytes()))),
+        (place::MEMORY_LIMIT, limit.map(raised_limit).map(format_quantity).unwrap_or_default()),
     ];
-    place::values(figures.into_iter().chain(named))
+    place::collect_values(entries.into_iter().chain(see_users))
 }
 
-/// What grew on a node in the hour that ended this long ago, to end a sentence; empty if nothing grew by a twentieth of
-/// the machine's size.
-pub(crate) fn grown(view: &View<'_>, node: &NodeName, ago: Duration) -> String {
-    let Some((history, size)) = view.world.memory.of(node).and_then(|all| Some((all, all.size()?))) else {
+/// Describes what grew on a node in the hour that ended `ago`, as a sentence suffix. Empty if nothing grew by a
+/// twentieth of the machine's size.
+pub(crate) fn describe_growth(view: &ClusterView<'_>, node: &NodeName, ago: Duration) -> String {
+    let Some((history, size)) = view.store.memory.get(node).and_then(|history| Some((history, history.size()?))) else {
         return String::new();
     };
-    let trends: [(&str, &Trend); 3] =
+    let trends: [(&str, &MemoryTrend); 3] =
         [("the memory in use", &history.used), (ETCD, &history.etcd), ("etcd's database", &history.database)];
-    let all = trends.into_iter().filter_map(|(what, trend)| Some((what, trend.before(ago, view.now)?)));
+    let growths = trends.into_iter().filter_map(|(label, trend)| Some((label, trend.growth_before(ago, view.now)?)));
     let mut text = String::new();
-    for (what, growth) in all.filter(|(_, growth)| growth.to - growth.from > size / 20) {
-        let minutes = Human(Duration::from_secs(growth.over.as_secs().div_ceil(60).max(1) * 60));
-        let begin =
-            if text.is_empty() { format!("; in the {minutes} before, {what} grew") } else { format!(", {what}") };
-        let _ = write!(text, "{begin} from {} to {} MiB", growth.from / MIB, growth.to / MIB);
+    for (label, growth) in growths.filter(|(_, growth)| growth.to - growth.from > size / 20) {
+        let minutes = HumanDuration(Duration::from_secs(growth.period.as_secs().div_ceil(60).max(1) * 60));
+        let prefix =
+            if text.is_empty() { format!("; in the {minutes} before, {label} grew") } else { format!(", {label}") };
+        let _ = write!(text, "{prefix} from {} to {} MiB", growth.from / MIB, growth.to / MIB);
     }
     text
 }
 
-/// Why the kernel chose this process, to end a sentence about its kill; empty if the log does not say.
+/// Describes why the kernel chose this process, as a sentence suffix. Empty if the log does not say.
 #[must_use]
-pub fn chosen(kill: &OomKill) -> String {
-    if let Some(limit) = own_limit(kill) {
+pub fn describe_victim_choice(kill: &OomKill) -> String {
+    if let Some(limit) = reached_pod_limit(kill) {
         return format!("; it reached its own limit of {} MiB", limit / MIB);
     }
-    let first = kill.report.iter().flat_map(|report| &report.first);
-    let first: Vec<String> = first.map(|user| format!("{} ({})", called(&user.name), user.score_adj)).collect();
-    if first.len() < 2 {
+    let kill_order = kill.report.iter().flat_map(|report| &report.kill_order);
+    let kill_order: Vec<String> =
+        kill_order.map(|user| format!("{} ({})", display_name(&user.name), user.score_adj)).collect();
+    if kill_order.len() < 2 {
         return String::new();
     }
-    format!("; by size and oom_score_adj, the kernel kills in this order: {}", first.join(", "))
+    format!("; by size and oom_score_adj, the kernel kills in this order: {}", kill_order.join(", "))
 }
 
-/// A process as people call it. A process chooses its own name, so the name must not look like a part of a command.
-pub(crate) fn called(process: &str) -> String {
-    let plain = |letter: char| if letter.is_ascii_alphanumeric() || "-_./: ".contains(letter) { letter } else { '?' };
+/// Returns a process's display name. A process chooses its own name, so characters that could form a command are
+/// replaced.
+pub(crate) fn display_name(process: &str) -> String {
+    let sanitize =
+        |letter: char| if letter.is_ascii_alphanumeric() || "-_./: ".contains(letter) { letter } else { '?' };
     match process {
         APISERVER => "API server".to_owned(),
         "kube-controller" => "controller manager".to_owned(),
         "kube-scheduler" => "scheduler".to_owned(),
-        other => other.chars().map(plain).collect(),
+        name => name.chars().map(sanitize).collect(),
     }
 }
 
-/// The size that a person gave the machine. Its kernel keeps up to 4 % and 128 MiB of that, and reports the rest.
-fn nominal(total: u64) -> u64 {
-    let most = total.saturating_add(total / 25 + 128 * MIB);
-    let round = (28..=34).rev().map(|bits| rounded_up(total, 1 << bits)).find(|size| *size <= most);
-    // What a kernel leaves is hardly ever a whole number of MiB; the limit of a container is.
-    round.filter(|_| total >= IN_GIB_FROM || !total.is_multiple_of(MIB)).unwrap_or(total)
+/// Returns the machine's configured size. The kernel reserves up to 4 % and 128 MiB of it, and reports the rest.
+fn nominal_size(total: u64) -> u64 {
+    let upper_bound = total.saturating_add(total / 25 + 128 * MIB);
+    let round_size = (28..=34).rev().map(|bits| round_up(total, 1 << bits)).find(|size| *size <= upper_bound);
+    // A kernel's total is hardly ever a whole number of MiB; a container's limit is.
+    round_size.filter(|_| total >= GIB_DISPLAY_MIN || !total.is_multiple_of(MIB)).unwrap_or(total)
 }
 
-fn rounded_up(bytes: u64, step: u64) -> u64 {
+fn round_up(bytes: u64, step: u64) -> u64 {
     bytes.div_ceil(step).saturating_mul(step)
 }
 
 /// `1.5` or `1536`.
-fn number(bytes: u64, in_gib: bool) -> String {
+fn format_number(bytes: u64, in_gib: bool) -> String {
     let tenths = (bytes / MIB * 10 + 512) / 1_024;
     if in_gib { format!("{}.{}", tenths / 10, tenths % 10) } else { (bytes / MIB).to_string() }
 }
 
 /// `3 GiB`, `2.5 GiB` or `640 MiB`.
-fn size(bytes: u64, in_gib: bool) -> String {
-    format!("{} {}", number(bytes, in_gib).trim_end_matches(".0"), if in_gib { "GiB" } else { "MiB" })
+fn format_size(bytes: u64, in_gib: bool) -> String {
+    format!("{} {}", format_number(bytes, in_gib).trim_end_matches(".0"), if in_gib { "GiB" } else { "MiB" })
 }
 
 /// As Kubernetes writes it: `2Gi` or `1536Mi`.
-fn quantity(bytes: u64) -> String {
+fn format_quantity(bytes: u64) -> String {
     if bytes.is_multiple_of(GIB) { format!("{}Gi", bytes / GIB) } else { format!("{}Mi", bytes / MIB) }
 }
 
@@ -230,52 +242,56 @@ mod tests {
     use super::*;
 
     /// The first process is killed.
-    fn kill(users_mib: &[(&str, u64)], used_mib: u64) -> OomKill {
-        let user = |(name, mib): &(&str, u64)| MemoryUser { name: (*name).to_owned(), bytes: mib * MIB, score_adj: 0 };
-        let users: Vec<MemoryUser> = users_mib.iter().map(user).collect();
+    fn oom_kill(users_mib: &[(&str, u64)], used_mib: u64) -> OomKill {
+        let user =
+            |(name, mib): &(&str, u64)| MemoryConsumer { name: (*name).to_owned(), bytes: mib * MIB, score_adj: 0 };
+        let users: Vec<MemoryConsumer> = users_mib.iter().map(user).collect();
         OomKill {
             process: users[0].name.clone(),
             rss_bytes: users[0].bytes,
-            ago: Duration::ZERO,
-            report: Some(OomReport { used_bytes: used_mib * MIB, users, ..OomReport::default() }),
+            age: Duration::ZERO,
+            report: Some(OomReport { used_bytes: used_mib * MIB, top_consumers: users, ..OomReport::default() }),
         }
     }
 
     #[test]
-    fn the_advice_has_the_figures_of_the_machine_and_of_the_table() {
-        let incident = kill(&[(APISERVER, 1_536), (ETCD, 410), ("prometheus", 300), ("apid", 30)], 2_750);
+    fn advice_includes_machine_size_and_process_table() {
+        let incident = oom_kill(&[(APISERVER, 1_536), (ETCD, 410), ("prometheus", 300), ("apid", 30)], 2_750);
         // The total of a kernel on a machine of 3 GiB.
         let total = 2_988_404 * 1_024;
-        let said = "Give cp1 more memory, 3 GiB → 5 GiB: API server 1.5, etcd 0.4, prometheus 0.3, others 0.5";
-        assert_eq!(advice("cp1", &incident, total), said);
-        assert_eq!(quantity(Advice::new(Some(&incident), total).request_bytes()), "2Gi");
-        let small = kill(&[(APISERVER, 280), (ETCD, 90)], 580);
-        let said = "Give cp1 more memory, 600 MiB → 1024 MiB: API server 280, etcd 90, others 210";
-        assert_eq!(advice("cp1", &small, 600 * MIB), said);
-        let large = OomKill { report: None, ..kill(&[(ETCD, 2_600)], 0) };
-        assert_eq!(advice("cp1", &large, total), "Give cp1 more memory, 3 GiB → 6 GiB: etcd 2.5");
-        assert_eq!(advice("w1", &OomKill::default(), total), "Give w1 more memory, 3 GiB → 5 GiB");
+        let expected = "Give cp1 more memory, 3 GiB → 5 GiB: API server 1.5, etcd 0.4, prometheus 0.3, others 0.5";
+        assert_eq!(format_advice("cp1", &incident, total), expected);
+        assert_eq!(format_quantity(MemoryAdvice::new(Some(&incident), total).request_bytes()), "2Gi");
+        let small = oom_kill(&[(APISERVER, 280), (ETCD, 90)], 580);
+        let expected = "Give cp1 more memory, 600 MiB → 1024 MiB: API server 280, etcd 90, others 210";
+        assert_eq!(format_advice("cp1", &small, 600 * MIB), expected);
+        let large = OomKill { report: None, ..oom_kill(&[(ETCD, 2_600)], 0) };
+        assert_eq!(format_advice("cp1", &large, total), "Give cp1 more memory, 3 GiB → 6 GiB: etcd 2.5");
+        assert_eq!(format_advice("w1", &OomKill::default(), total), "Give w1 more memory, 3 GiB → 5 GiB");
     }
 
     #[test]
-    fn sizes_are_those_that_people_give_their_machines() {
+    fn sizes_are_rounded_to_common_machine_sizes() {
         let sizes = [950, 1_940, 2_918, 3_890, 7_915, 11_930, 15_970, 64_200].map(|mib| {
-            let advice = Advice::new(None, mib * MIB + 4_096);
-            (advice.has_bytes / MIB, advice.needs_bytes / MIB)
+            let advice = MemoryAdvice::new(None, mib * MIB + 4_096);
+            (advice.current_bytes / MIB, advice.recommended_bytes / MIB)
         });
         let gib = [(2, 4), (3, 5), (4, 7), (8, 14), (12, 20), (16, 28), (64, 112)].map(|(a, b)| (a << 10, b << 10));
         assert_eq!((sizes[0], &sizes[1..]), ((1_024, 1_792), &gib[..]));
         for total in [0, 1, u64::MAX] {
             let absurd = OomKill { rss_bytes: u64::MAX, ..OomKill::default() };
-            assert!(advice("cp1", &absurd, total).starts_with("Give cp1 more memory, "));
+            assert!(format_advice("cp1", &absurd, total).starts_with("Give cp1 more memory, "));
         }
     }
 
     #[test]
-    fn a_pod_at_its_own_limit_needs_a_higher_limit_and_no_name_makes_a_command() {
-        let report = OomReport { ran_out: RanOut::Pod, limit_bytes: Some(512 * MIB), ..OomReport::default() };
+    fn pod_at_its_limit_gets_higher_limit_and_process_name_is_sanitized() {
+        let report = OomReport { scope: OomScope::Pod, limit_bytes: Some(512 * MIB), ..OomReport::default() };
         let kill = OomKill { process: "`rm {vm}`".to_owned(), report: Some(report), ..OomKill::default() };
-        assert_eq!(advice("w1", &kill, 8 * GIB), "Raise the memory limit of ?rm ?vm?? on w1, 512 MiB → 1024 MiB");
-        assert_eq!(chosen(&kill), "; it reached its own limit of 512 MiB");
+        assert_eq!(
+            format_advice("w1", &kill, 8 * GIB),
+            "Raise the memory limit of ?rm ?vm?? on w1, 512 MiB → 1024 MiB"
+        );
+        assert_eq!(describe_victim_choice(&kill), "; it reached its own limit of 512 MiB");
     }
 }

@@ -1,7 +1,7 @@
-//! Every condition that defib can name: one [`Rule`] in each file, with one line in [`ALL`].
+//! Every condition that defib can diagnose: one [`DiagnosisRule`] per file, registered in [`ALL_RULES`].
 //!
-//! Rules are level-triggered: they are judged again from everything known, never from what changed. They are pure and
-//! stateless: the latch measures how long a condition lasts, and the view remembers.
+//! Rules are level-triggered: they are evaluated from the whole current state, never from what changed. They are pure
+//! and stateless: the debouncer measures how long a condition lasts, and the view holds the history.
 
 pub(crate) mod apiserver;
 pub(crate) mod etcd;
@@ -17,13 +17,13 @@ pub(crate) mod vip;
 mod without_talos;
 mod workers;
 
-pub use map::{Component, Ill};
-pub use place::Place;
-pub use rule::{Impact, Rule, Tag};
-pub use workers::values as of_workers;
+pub use map::{Component, FailureMode};
+pub use place::TemplateVars;
+pub use rule::{DiagnosisRule, OutageImpact, RuleTag};
+pub use workers::placeholder_values as of_workers;
 
-/// Every rule, from the lowest layer up. Within one [`Component`], a finding can explain those that stand behind it.
-pub static ALL: &[&Rule] = &[
+/// Every rule, from the lowest layer up. Within one [`Component`], a finding can explain those listed after it.
+pub static ALL_RULES: &[&DiagnosisRule] = &[
     &observer::isolated::RULE,
     &observer::overloaded::RULE,
     &observer::credential_expiring::RULE,
@@ -148,26 +148,24 @@ pub static ALL: &[&Rule] = &[
     &vip::flapping::RULE,
 ];
 
-/// The finding that only a daemon can open; a single look takes it from there.
+/// The finding that only the daemon can open. A one-shot check gets it from the daemon.
 pub const SAFETY_NET_BROKEN: &str = observer::safety_net_broken::RULE.name;
 
-/// While it is open, no etcd member serves a read, and defib works out which snapshot a restore would use.
+/// While this finding is open, no etcd member serves reads, and defib works out which snapshot a restore would use.
 pub const ETCD_QUORUM_LOST: &str = etcd::quorum_lost::RULE.name;
 
-/// The finding that says that etcd has no leader.
 pub const ETCD_NO_LEADER: &str = etcd::no_leader::RULE.name;
 
-/// The finding that says that a control-plane node is NotReady.
 pub const NODE_NOT_READY: &str = machine::node_not_ready::RULE.name;
 
-/// The rule with this public name.
+/// Looks up a rule by its public name.
 #[must_use]
-pub fn rule(name: &str) -> Option<&'static Rule> {
-    ALL.iter().copied().find(|rule| rule.name == name)
+pub fn find_rule(name: &str) -> Option<&'static DiagnosisRule> {
+    ALL_RULES.iter().copied().find(|rule| rule.name == name)
 }
 
-/// Whether the finding with this public name has [`Tag::Blinds`].
+/// Whether the finding with this public name has [`RuleTag::HidesState`].
 #[must_use]
-pub fn blinds(name: &str) -> bool {
-    rule(name).is_some_and(|rule| rule.is(Tag::Blinds))
+pub fn limits_visibility(name: &str) -> bool {
+    find_rule(name).is_some_and(|rule| rule.has_tag(RuleTag::HidesState))
 }

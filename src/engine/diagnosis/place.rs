@@ -1,18 +1,18 @@
-//! The placeholders in the texts of a rule, and how each type of value is written into a command.
+//! Placeholders in rule texts, and how each type of value is substituted into a command.
 
 use std::collections::BTreeMap;
 
-use crate::observation::DefibPlace;
+use crate::observation::DefibLocation;
 
-/// What the placeholders in the texts of a rule stand for. If a value is unknown, a word in capitals says what to fill
-/// in. A person always chooses `{any}` and `{other}` (the address of a node).
+/// Values for the placeholders in rule texts. An unknown value is rendered as an uppercase word to fill in. `{any}` and
+/// `{other}` (node addresses) are always left to the operator.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Place<'a> {
-    /// `{node}`: the name of the node that it is about.
+pub struct TemplateVars<'a> {
+    /// `{node}`: the name of the affected node.
     pub node: Option<&'a str>,
     /// `{address}`: that node's address.
     pub address: Option<&'a str>,
-    /// `{addresses}`: those of all control-plane nodes, with commas.
+    /// `{addresses}`: the addresses of all control-plane nodes, comma-separated.
     pub addresses: Option<&'a str>,
     /// `{ready}`: the address of a node whose API server is ready.
     pub ready: Option<&'a str>,
@@ -24,100 +24,100 @@ pub struct Place<'a> {
     pub vip: Option<&'a str>,
     /// `{vip-port}`: the port of the VIP.
     pub vip_port: Option<u16>,
-    /// `{vm}`: the number of that node's virtual machine.
+    /// `{vm}`: the ID of that node's virtual machine.
     pub vm: Option<u64>,
-    /// That machine has priority on its host: a step with `{prioritise}` is done.
+    /// The VM already has priority on its host, so steps with `{prioritise}` are omitted.
     pub has_priority: bool,
-    /// `{neighbour}`: the number of the guest that uses most of its host's CPUs.
+    /// `{neighbour}`: the ID of the guest that uses the most CPU time on that host.
     pub neighbour: Option<u64>,
     /// `{prioritise-defib}`: the command that gives defib a larger CPU share where it runs.
-    pub defib: Option<&'a DefibPlace>,
-    /// What the engine has worked out for that node, by the name of the placeholder without its braces. The journal
-    /// keeps it with a finding, so a report has the same steps later.
-    pub values: Option<&'a Values>,
+    pub defib_location: Option<&'a DefibLocation>,
+    /// Values that the engine computed for that node, keyed by placeholder name without braces. The journal stores them
+    /// with the finding, so a later report shows the same steps.
+    pub values: Option<&'a PlaceholderValues>,
 }
 
-/// Placeholders by name, each with its text.
-pub(crate) type Values = BTreeMap<String, String>;
+/// Placeholder texts by name.
+pub(crate) type PlaceholderValues = BTreeMap<String, String>;
 
-/// A placeholder whose text is among the [`Place::values`].
+/// A placeholder whose text comes from [`TemplateVars::values`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Named {
-    /// With its braces.
-    written: &'static str,
-    /// Its text if it is unknown.
-    unknown: &'static str,
+pub(crate) struct Placeholder {
+    /// The name with its braces.
+    token: &'static str,
+    /// The text to use if the value is unknown.
+    fallback: &'static str,
 }
 
-/// What a machine has and needs, and who used it, to follow `more memory`.
-pub(crate) const MEMORY_FIGURES: Named = Named { written: "{memory-figures}", unknown: "" };
-/// The words before the command that shows who uses the memory; empty: the kernel has named them.
-pub(crate) const SEE_USERS: Named = Named { written: "{see-users}", unknown: "See who uses the memory" };
+/// A machine's current and recommended memory and its consumers; follows `more memory`.
+pub(crate) const MEMORY_SUMMARY: Placeholder = Placeholder { token: "{memory-figures}", fallback: "" };
+/// The text before the command that lists memory consumers; empty if the kernel has already named them.
+pub(crate) const SEE_CONSUMERS: Placeholder = Placeholder { token: "{see-users}", fallback: "See who uses the memory" };
 /// The memory that a machine needs, in MiB; empty: it has enough.
-pub(crate) const MIB: Named = Named { written: "{mib}", unknown: "MIB" };
+pub(crate) const MEMORY_MIB: Placeholder = Placeholder { token: "{mib}", fallback: "MIB" };
 /// The API server's memory request; empty: it needs a higher limit first.
-pub(crate) const REQUEST: Named = Named { written: "{request}", unknown: "SIZE" };
+pub(crate) const MEMORY_REQUEST: Placeholder = Placeholder { token: "{request}", fallback: "SIZE" };
 /// The API server's new memory limit; empty: it has reached none.
-pub(crate) const LIMIT: Named = Named { written: "{limit}", unknown: "SIZE" };
+pub(crate) const MEMORY_LIMIT: Placeholder = Placeholder { token: "{limit}", fallback: "SIZE" };
 /// The host of the node's virtual machine.
-pub(crate) const OWN_HOST: Named = Named { written: "{own-host}", unknown: "the Proxmox host" };
+pub(crate) const NODE_HOST: Placeholder = Placeholder { token: "{own-host}", fallback: "the Proxmox host" };
 /// The limit for `{neighbour}`: half of the CPUs that it uses; empty: the host has no such guest.
-pub(crate) const CORES: Named = Named { written: "{cores}", unknown: "CORES" };
+pub(crate) const CORES: Placeholder = Placeholder { token: "{cores}", fallback: "CORES" };
 /// A virtual machine on that host that is no node: `{neighbour}`, if there is one.
-pub(crate) const GUEST: Named = Named { written: "{guest}", unknown: "VMID" };
-/// Where such a guest can go: the other host with most free memory, if possible one without a node.
-pub(crate) const HOST: Named = Named { written: "{host}", unknown: "HOST" };
-/// A further sentence without its full stop; empty: defib sees no scrub on that host.
-pub(crate) const PAUSE_SCRUB: Named =
-    Named { written: "{pause-scrub}", unknown: ". Pause a scrub on the host: `zpool scrub -p POOL`" };
+pub(crate) const GUEST: Placeholder = Placeholder { token: "{guest}", fallback: "VMID" };
+/// The migration target for such a guest: the other host with the most free memory, preferably one without a node.
+pub(crate) const TARGET_HOST: Placeholder = Placeholder { token: "{host}", fallback: "HOST" };
+/// An extra sentence without its full stop; empty if defib sees no scrub on that host.
+pub(crate) const PAUSE_SCRUB: Placeholder =
+    Placeholder { token: "{pause-scrub}", fallback: ". Pause a scrub on the host: `zpool scrub -p POOL`" };
 /// One of the virtual machines of nodes that share a host, that host, and a host without a node.
-pub(crate) const VOTER: Named = Named { written: "{voter}", unknown: "VMID" };
-pub(crate) const VOTER_HOST: Named = Named { written: "{voter-host}", unknown: "the shared host" };
-pub(crate) const FREE_HOST: Named = Named { written: "{free-host}", unknown: "HOST" };
+pub(crate) const VOTER: Placeholder = Placeholder { token: "{voter}", fallback: "VMID" };
+pub(crate) const VOTER_HOST: Placeholder = Placeholder { token: "{voter-host}", fallback: "the shared host" };
+pub(crate) const FREE_HOST: Placeholder = Placeholder { token: "{free-host}", fallback: "HOST" };
 /// The host on which defib runs.
-pub(crate) const DEFIB_HOST: Named = Named { written: "{defib-host}", unknown: "the host" };
-/// The worst worker of a finding about workers: its name, its address and its virtual machine.
-pub(crate) const WORKER: Named = Named { written: "{worker}", unknown: "the worker" };
-pub(crate) const WORKER_ADDRESS: Named = Named { written: "{worker-address}", unknown: "ADDRESS" };
-pub(crate) const WORKER_VM: Named = Named { written: "{worker-vm}", unknown: "VMID" };
+pub(crate) const DEFIB_HOST: Placeholder = Placeholder { token: "{defib-host}", fallback: "the host" };
+/// The worst affected worker of a worker finding: its name, its address and its virtual machine.
+pub(crate) const WORKER: Placeholder = Placeholder { token: "{worker}", fallback: "the worker" };
+pub(crate) const WORKER_ADDRESS: Placeholder = Placeholder { token: "{worker-address}", fallback: "ADDRESS" };
+pub(crate) const WORKER_VM: Placeholder = Placeholder { token: "{worker-vm}", fallback: "VMID" };
 
-const NAMED: &[Named] = &[
+const PLACEHOLDERS: &[Placeholder] = &[
     WORKER,
     WORKER_ADDRESS,
     WORKER_VM,
-    MEMORY_FIGURES,
-    SEE_USERS,
-    MIB,
-    REQUEST,
-    LIMIT,
-    OWN_HOST,
+    MEMORY_SUMMARY,
+    SEE_CONSUMERS,
+    MEMORY_MIB,
+    MEMORY_REQUEST,
+    MEMORY_LIMIT,
+    NODE_HOST,
     CORES,
     GUEST,
-    HOST,
+    TARGET_HOST,
     PAUSE_SCRUB,
     VOTER,
     VOTER_HOST,
     FREE_HOST,
     DEFIB_HOST,
 ];
-/// A step with one of these is left out while its text is empty.
-const DECISIVE: &[Named] = &[SEE_USERS, CORES, MIB, REQUEST, LIMIT];
+/// A step is omitted if it contains one of these placeholders with an empty value.
+const REQUIRED_PLACEHOLDERS: &[Placeholder] = &[SEE_CONSUMERS, CORES, MEMORY_MIB, MEMORY_REQUEST, MEMORY_LIMIT];
 
-impl Named {
+impl Placeholder {
     fn name(self) -> &'static str {
-        self.written.trim_matches(['{', '}'])
+        self.token.trim_matches(['{', '}'])
     }
 }
 
-/// These placeholders as [`Place::values`].
-pub(crate) fn values(known: impl IntoIterator<Item = (Named, String)>) -> Values {
-    known.into_iter().map(|(named, text)| (named.name().to_owned(), text)).collect()
+/// Collects placeholder texts into [`TemplateVars::values`].
+pub(crate) fn collect_values(entries: impl IntoIterator<Item = (Placeholder, String)>) -> PlaceholderValues {
+    entries.into_iter().map(|(placeholder, text)| (placeholder.name().to_owned(), text)).collect()
 }
 
 /// The placeholder for the command that gives a control plane priority.
 pub(super) const PRIORITISE: &str = "{prioritise}";
 /// More than the 1024 that a control plane should have, because defib must run before it can repair a starved machine.
-const DEFIB_UNITS: u64 = 2_048;
+const DEFIB_CPU_UNITS: u64 = 2_048;
 
 /// The default port of an API server.
 const DEFAULT_PORT: u16 = 6_443;
@@ -127,72 +127,77 @@ fn is_ip_address(host: &str) -> bool {
 }
 
 /// The value of a placeholder; `None`: unknown.
-enum Value<'a> {
+enum TemplateValue<'a> {
     /// An IP address or a host name. In a URL, an IPv6 address has brackets.
     Address(Option<&'a str>),
     Name(Option<&'a str>),
     Number(Option<u64>),
 }
 
-impl Place<'_> {
-    /// The step is still to be done there, as far as that is known.
+impl TemplateVars<'_> {
+    /// Whether the step is still necessary, as far as is known.
     #[must_use]
-    pub fn needs(&self, step: &str) -> bool {
-        let needless = |named: &Named| step.contains(named.written) && self.value(*named) == Some("");
-        !(self.has_priority && step.contains(PRIORITISE) || DECISIVE.iter().any(needless))
+    pub fn is_step_needed(&self, step: &str) -> bool {
+        let is_empty_in_step =
+            |placeholder: &Placeholder| step.contains(placeholder.token) && self.value(*placeholder) == Some("");
+        !(self.has_priority && step.contains(PRIORITISE) || REQUIRED_PLACEHOLDERS.iter().any(is_empty_in_step))
     }
 
-    fn value(&self, named: Named) -> Option<&str> {
-        self.values?.get(named.name()).map(String::as_str)
+    fn value(&self, placeholder: Placeholder) -> Option<&str> {
+        self.values?.get(placeholder.name()).map(String::as_str)
     }
 
-    /// The text with every placeholder filled in.
+    /// Returns the text with every placeholder substituted.
     #[must_use]
-    pub fn fill(&self, text: &str) -> String {
+    pub fn render(&self, text: &str) -> String {
         // Talos cannot find a node by defib's name for it.
-        let own = self.node.map_or_else(|| "ADDRESS".to_owned(), |node| format!("ADDRESS-OF-{node}"));
+        let address_fallback = self.node.map_or_else(|| "ADDRESS".to_owned(), |node| format!("ADDRESS-OF-{node}"));
         let placeholders = [
-            ("{node}", Value::Name(self.node), "NODE"),
-            ("{address}", Value::Address(self.address), &own),
-            ("{addresses}", Value::Name(self.addresses), "ADDRESS,ADDRESS,ADDRESS"),
-            ("{any}", Value::Address(None), "ADDRESS"),
-            ("{other}", Value::Address(None), "OTHER"),
-            ("{ready}", Value::Address(self.ready), "ADDRESS"),
-            ("{holder}", Value::Address(self.holder), "HOLDER"),
-            ("{vip-address}", Value::Address(self.vip.filter(|vip| is_ip_address(vip))), "VIP"),
-            ("{vip}", Value::Address(self.vip), "VIP"),
-            ("{vm}", Value::Number(self.vm), "VMID"),
-            ("{neighbour}", Value::Number(self.neighbour), "VMID"),
+            ("{node}", TemplateValue::Name(self.node), "NODE"),
+            ("{address}", TemplateValue::Address(self.address), &address_fallback),
+            ("{addresses}", TemplateValue::Name(self.addresses), "ADDRESS,ADDRESS,ADDRESS"),
+            ("{any}", TemplateValue::Address(None), "ADDRESS"),
+            ("{other}", TemplateValue::Address(None), "OTHER"),
+            ("{ready}", TemplateValue::Address(self.ready), "ADDRESS"),
+            ("{holder}", TemplateValue::Address(self.holder), "HOLDER"),
+            ("{vip-address}", TemplateValue::Address(self.vip.filter(|vip| is_ip_address(vip))), "VIP"),
+            ("{vip}", TemplateValue::Address(self.vip), "VIP"),
+            ("{vm}", TemplateValue::Number(self.vm), "VMID"),
+            ("{neighbour}", TemplateValue::Number(self.neighbour), "VMID"),
         ];
         let text = text
             .replace(PRIORITISE, "qm set {vm} --cpuunits 1024")
-            .replace("{prioritise-defib}", &self.prioritise_defib());
-        let named = NAMED.iter().map(|named| (named.written, Value::Name(self.value(*named)), named.unknown));
-        let text = placeholders.into_iter().chain(named).fold(text, |text, (name, value, unknown)| match value {
+            .replace("{prioritise-defib}", &self.prioritise_defib_command());
+        let computed = PLACEHOLDERS
+            .iter()
+            .map(|computed| (computed.token, TemplateValue::Name(self.value(*computed)), computed.fallback));
+        let text = placeholders.into_iter().chain(computed).fold(text, |text, (name, value, fallback)| match value {
             _ if !text.contains(name) => text,
-            Value::Address(Some(address)) if address.contains(':') => {
+            TemplateValue::Address(Some(address)) if address.contains(':') => {
                 let bare = address.trim_matches(['[', ']']);
-                // A shell takes brackets for a pattern.
+                // A shell treats brackets as a glob pattern.
                 let quote = |text: String, port| {
                     text.replace(&format!(" https://{name}:{port}"), &format!(" 'https://[{bare}]:{port}'"))
                 };
                 let text = ["{port}", "{vip-port}"].into_iter().fold(text, quote);
                 text.replace(&format!("//{name}"), &format!("//[{bare}]")).replace(name, bare)
             }
-            Value::Address(known) | Value::Name(known) => text.replace(name, known.unwrap_or(unknown)),
-            Value::Number(known) => text.replace(name, &known.map_or_else(|| unknown.to_owned(), |it| it.to_string())),
+            TemplateValue::Address(known) | TemplateValue::Name(known) => text.replace(name, known.unwrap_or(fallback)),
+            TemplateValue::Number(known) => {
+                text.replace(name, &known.map_or_else(|| fallback.to_owned(), |number| number.to_string()))
+            }
         });
         let port = |port: Option<u16>| port.unwrap_or(DEFAULT_PORT).to_string();
         text.replace("{port}", &port(self.port)).replace("{vip-port}", &port(self.vip_port))
     }
 
-    fn prioritise_defib(&self) -> String {
-        match self.defib {
-            None => format!("qm set VMID --cpuunits {DEFIB_UNITS}"),
-            Some(DefibPlace::Vm { id, .. }) => format!("qm set {id} --cpuunits {DEFIB_UNITS}"),
-            Some(DefibPlace::Container { id, .. }) => format!("pct set {id} --cpuunits {DEFIB_UNITS}"),
+    fn prioritise_defib_command(&self) -> String {
+        match self.defib_location {
+            None => format!("qm set VMID --cpuunits {DEFIB_CPU_UNITS}"),
+            Some(DefibLocation::Vm { id, .. }) => format!("qm set {id} --cpuunits {DEFIB_CPU_UNITS}"),
+            Some(DefibLocation::Container { id, .. }) => format!("pct set {id} --cpuunits {DEFIB_CPU_UNITS}"),
             // On the host itself, defib competes with the host's other services, whose weight is 100.
-            Some(DefibPlace::Host) => "systemctl set-property defib.service CPUWeight=1000".to_owned(),
+            Some(DefibLocation::Host) => "systemctl set-property defib.service CPUWeight=1000".to_owned(),
         }
     }
 }
@@ -203,26 +208,35 @@ mod tests {
 
     #[test]
     fn an_ipv6_address_has_brackets_only_in_a_url() {
-        let place = Place { address: Some("fd00::1"), vip: Some("[fd00::100]"), ..Place::default() };
-        assert_eq!(place.fill("-n {address} -s https://{address}:{port}"), "-n fd00::1 -s 'https://[fd00::1]:6443'");
-        assert_eq!(place.fill("=http://{address}:2381 ' {vip}/'"), "=http://[fd00::1]:2381 ' fd00::100/'");
+        let vars = TemplateVars { address: Some("fd00::1"), vip: Some("[fd00::100]"), ..TemplateVars::default() };
+        assert_eq!(vars.render("-n {address} -s https://{address}:{port}"), "-n fd00::1 -s 'https://[fd00::1]:6443'");
+        assert_eq!(vars.render("=http://{address}:2381 ' {vip}/'"), "=http://[fd00::1]:2381 ' fd00::100/'");
     }
 
     #[test]
     fn commands_have_the_configured_ports_and_match_only_the_vip_and_kube_vip() {
-        let place = Place { port: Some(7_443), vip: Some("192.0.2.1"), vip_port: Some(8_443), ..Place::default() };
-        let steps = crate::diagnosis::ALL.iter().flat_map(|rule| rule.next.iter().chain(rule.without_talos));
-        let steps = Vec::from_iter(steps.map(|step| place.fill(step))).join("\n");
+        let vars = TemplateVars {
+            port: Some(7_443),
+            vip: Some("192.0.2.1"),
+            vip_port: Some(8_443),
+            ..TemplateVars::default()
+        };
+        let steps =
+            crate::diagnosis::ALL_RULES.iter().flat_map(|rule| rule.next_steps.iter().chain(rule.non_talos_steps));
+        let steps = Vec::from_iter(steps.map(|step| vars.render(step))).join("\n");
         assert!(steps.contains("https://ADDRESS:7443 ") && steps.contains("https://192.0.2.1:8443 "));
         for wrong in ["6443", "2379", "50000", "grep 192.0.2.1", "--name kube-vip"] {
             assert!(!steps.contains(wrong), "{wrong}");
         }
-        let named = Place { vip: Some("api.example.org"), ..Place::default() };
-        assert_eq!(named.fill("{vip} {vip-address}"), "api.example.org VIP");
+        let with_dns_name = TemplateVars { vip: Some("api.example.org"), ..TemplateVars::default() };
+        assert_eq!(with_dns_name.render("{vip} {vip-address}"), "api.example.org VIP");
     }
 
     #[test]
-    fn a_name_does_not_stand_for_an_address() {
-        assert_eq!(Place { node: Some("cp1"), ..Place::default() }.fill("-n {address}"), "-n ADDRESS-OF-cp1");
+    fn node_name_is_not_used_as_address() {
+        assert_eq!(
+            TemplateVars { node: Some("cp1"), ..TemplateVars::default() }.render("-n {address}"),
+            "-n ADDRESS-OF-cp1"
+        );
     }
 }

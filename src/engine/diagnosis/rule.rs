@@ -1,79 +1,76 @@
-//! The shape of a rule: which condition it names, what it reads, by which figures it judges, and its place in the
-//! map of causes.
+//! The definition of a diagnosis rule: the condition that it names, its probes and thresholds, and its position in the
+//! causal map.
 
-use super::map::{Component, Ill};
-use super::place::{PRIORITISE, Place};
-use crate::finding::{Class, FindingKey, Layer, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{NodeName, ProbeKind, Target};
+use super::map::{Component, FailureMode};
+use super::place::{PRIORITISE, TemplateVars};
+use crate::debounce::DebounceTiming;
+use crate::finding::{FindingKey, FindingSubject, RuleScope, RuleVerdict, Severity, StackLayer};
+use crate::observation::{NodeName, ProbeKind, ProbeTarget};
 use crate::threshold::Threshold;
-use crate::view::View;
+use crate::view::ClusterView;
 
-/// One condition: a row in the table [`super::ALL`], in a file of its own.
+/// One condition: an entry in [`super::ALL`], defined in its own file.
 #[derive(Debug)]
-pub struct Rule {
+pub struct DiagnosisRule {
     /// The public name, in kebab-case.
     pub name: &'static str,
-    /// One sentence for the reference.
-    pub meaning: &'static str,
-    /// What people read: what is wrong, in a plain sentence. [`Place`] fills it in.
+    /// One sentence for the reference documentation.
+    pub description: &'static str,
+    /// What is wrong, as a plain sentence. Rendered with [`TemplateVars`].
     pub title: &'static str,
-    /// What a person can do, one action a line, with the command to type. [`Place`] fills them in, and
-    /// `tests/commands.rs` gives each command to its real program. A step for some versions only names them.
-    pub next: &'static [&'static str],
-    /// The same for machines that do not run Talos. Empty if `next` fits there, or if the finding cannot open there.
-    pub without_talos: &'static [&'static str],
-    /// The part that it concerns.
-    pub part: Component,
-    /// How that part is unhealthy.
-    pub ill: Ill,
-    /// How severe it is.
-    pub class: Class,
-    /// What else is known about it.
-    pub tags: &'static [Tag],
-    /// Whether it is judged for each node or for the cluster.
-    pub scope: Scope,
-    /// The kinds of probe that it reads.
-    pub reads: &'static [ProbeKind],
+    /// What an operator can do, one action per line, with the command. Rendered with [`TemplateVars`];
+    /// `tests/commands.rs` runs each command against its real binary. A step that applies only to some versions names
+    /// them.
+    pub next_steps: &'static [&'static str],
+    /// The steps for machines that do not run Talos. Empty if `next_steps` applies there too, or if the finding cannot
+    /// open there.
+    pub non_talos_steps: &'static [&'static str],
+    pub component: Component,
+    pub failure_mode: FailureMode,
+    /// The severity.
+    pub class: Severity,
+    pub tags: &'static [RuleTag],
+    /// Whether the rule is evaluated per node or per cluster.
+    pub scope: RuleScope,
+    pub probe_kinds: &'static [ProbeKind],
     /// How long the verdict must last, unless the configuration says otherwise.
-    pub timing: Timing,
-    /// The figures that it judges by.
+    pub timing: DebounceTiming,
     pub thresholds: &'static [&'static Threshold],
-    /// The judgement: stateless, given everything known and whether the finding is open (for hysteresis by value).
-    pub assess: fn(&View<'_>, &Subject, bool) -> Verdict,
+    /// Evaluates the rule. Stateless; the last argument tells whether the finding is open, for value hysteresis.
+    pub assess: fn(&ClusterView<'_>, &FindingSubject, bool) -> RuleVerdict,
 }
 
-/// What is true of only a few findings.
+/// A property that only a few rules have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tag {
-    /// What people cannot do, and why in a few words; empty if the impact says it all. Every outage has this tag.
-    Stops(Impact, &'static str),
+pub enum RuleTag {
+    /// The user impact and a short reason, which is empty if the impact is enough. Every outage has this tag.
+    Outage(OutageImpact, &'static str),
     /// The condition may come and go faster than the finding opens.
-    ComesAndGoes,
-    /// It is the reason why defib cannot see a part of the cluster.
-    Blinds,
-    /// The VIP serves nobody on defib's host, so the route leads directly to a node.
+    Intermittent,
+    /// The finding is the reason why defib cannot observe a part of the cluster.
+    HidesState,
+    /// The VIP is unusable from defib's host, so requests are routed directly to a node.
     BypassVip,
-    /// Its node is no member of etcd, so no fault there reaches the quorum.
-    NoMember,
-    /// It reads more than Talos, but cannot open without it. So it needs no steps for other machines.
+    /// The node is not an etcd member, so no fault there affects the quorum.
+    NotEtcdMember,
+    /// The rule reads more than Talos, but cannot open without it, so it needs no steps for other machines.
     OnlyWithTalos,
 }
 
-/// What people cannot do during an outage. Of several, they notice the first.
+/// What users cannot do during an outage, with the most noticeable first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Impact {
+pub enum OutageImpact {
     /// No client accepts the API servers.
     NoAccess,
-    /// Nothing answers at the VIP.
+    /// Nothing responds at the VIP.
     VipUnreachable,
     /// No API server is ready.
     NoApiServer,
-    /// What answers at the VIP does not serve.
+    /// The server at the VIP does not serve requests.
     VipUnusable,
-    /// etcd takes no writes.
+    /// etcd accepts no writes.
     NoWrites,
-    /// Kubernetes gives up its nodes.
+    /// Kubernetes marks its nodes NotReady.
     NodesNotReady,
     /// Nothing is reconciled.
     NoControllers,
@@ -81,64 +78,66 @@ pub enum Impact {
     NoScheduling,
 }
 
-impl Rule {
-    /// Whether it has this tag.
+impl DiagnosisRule {
     #[must_use]
-    pub fn is(&self, tag: Tag) -> bool {
+    pub fn has_tag(&self, tag: RuleTag) -> bool {
         self.tags.contains(&tag)
     }
 
-    /// What people cannot do while it is open, and why; `None`: it is no outage.
+    /// Returns the user impact and its reason, or `None` if the finding is not an outage.
     #[must_use]
-    pub fn stops(&self) -> Option<(Impact, &'static str)> {
-        self.tags.iter().find_map(|tag| if let Tag::Stops(impact, why) = tag { Some((*impact, *why)) } else { None })
+    pub fn outage_impact(&self) -> Option<(OutageImpact, &'static str)> {
+        self.tags
+            .iter()
+            .find_map(|tag| if let RuleTag::Outage(impact, reason) = tag { Some((*impact, *reason)) } else { None })
     }
 
-    /// The layer of its part.
+    /// Returns the layer of the rule's component.
     #[must_use]
-    pub fn layer(&self) -> Layer {
-        self.part.spec().layer
+    pub fn layer(&self) -> StackLayer {
+        self.component.spec().layer
     }
 
-    /// What a person can do where the machines run `talos`, and where they do not.
+    /// Returns the operator's steps for machines with or without Talos.
     #[must_use]
     pub fn steps(&self, talos: bool) -> &'static [&'static str] {
-        if talos || self.without_talos.is_empty() { self.next } else { self.without_talos }
+        if talos || self.non_talos_steps.is_empty() { self.next_steps } else { self.non_talos_steps }
     }
 
-    /// Its steps for people contain numbers of virtual machines.
+    /// Whether the operator's steps contain VM IDs.
     #[must_use]
-    pub fn needs_machines(&self) -> bool {
-        self.next.iter().any(|step| ["{vm}", "{neighbour}", PRIORITISE].iter().any(|place| step.contains(place)))
+    pub fn needs_vm_ids(&self) -> bool {
+        self.next_steps.iter().any(|step| ["{vm}", "{neighbour}", PRIORITISE].iter().any(|token| step.contains(token)))
     }
 
-    /// What is wrong, in a sentence about the first of these nodes, and on which others.
+    /// Renders the title for the first node, and appends the other nodes.
     #[must_use]
-    pub fn titled(&self, nodes: &[&str]) -> String {
+    pub fn render_title(&self, nodes: &[&str]) -> String {
         let (first, others) = nodes.split_first().map_or((None, nodes), |(first, others)| (Some(*first), others));
-        let title = Place { node: first, ..Place::default() }.fill(self.title);
+        let title = TemplateVars { node: first, ..TemplateVars::default() }.render(self.title);
         if others.is_empty() { title } else { format!("{title} (also {})", others.join(", ")) }
     }
 
-    /// Its finding that concerns this node: the node's own, or the cluster's.
+    /// Returns the key of this rule's finding for the node, or for the cluster if the rule is cluster-scoped.
     #[must_use]
-    pub fn about(&self, node: &NodeName) -> FindingKey {
+    pub fn finding_key(&self, node: &NodeName) -> FindingKey {
         let subject = match self.scope {
-            Scope::Node => Subject::Node(node.clone()),
-            Scope::Cluster => Subject::Cluster,
+            RuleScope::Node => FindingSubject::Node(node.clone()),
+            RuleScope::Cluster => FindingSubject::Cluster,
         };
         FindingKey { rule: self.name, subject }
     }
 
-    /// What it reads if its finding concerns this node: probes of the node, of the cluster, or of every node.
+    /// Returns the probes that the rule reads for this node: those of the node, of the cluster, or of every node.
     #[must_use]
-    pub fn needs(&self, view: &View<'_>, node: &NodeName) -> Vec<(Target, ProbeKind)> {
+    pub fn required_probes(&self, view: &ClusterView<'_>, node: &NodeName) -> Vec<(ProbeTarget, ProbeKind)> {
         let nodes = match self.scope {
-            Scope::Node => std::slice::from_ref(node),
-            Scope::Cluster => view.nodes(),
+            RuleScope::Node => std::slice::from_ref(node),
+            RuleScope::Cluster => view.nodes(),
         };
-        // The network check addresses belong to no cluster, and have no target here. `not-isolated` judges them.
-        let of = |&kind: &ProbeKind| kind.targets(view.cluster, nodes).into_iter().map(move |target| (target, kind));
-        self.reads.iter().flat_map(of).collect()
+        // Network check addresses belong to no cluster, and have no target here. `not-isolated` evaluates them.
+        let probes_of =
+            |&kind: &ProbeKind| kind.targets(view.cluster, nodes).into_iter().map(move |target| (target, kind));
+        self.probe_kinds.iter().flat_map(probes_of).collect()
     }
 }

@@ -1,174 +1,187 @@
-//! The three servers of a node that defib asks: the API server, etcd and Talos. Which of them refuse defib's
-//! certificate, and whose certificates does defib not trust?
+//! The TLS state of the three servers that defib probes on a node: the API server, etcd and Talos. Detects which of
+//! them reject defib's certificate, and whose certificates defib does not trust.
 //!
-//! A refusal says something about a certificate, a CA or a clock, and nothing about the server's health. So no rule
-//! counts it as a loss. The rules that read this module report it.
+//! A rejection indicates a problem with a certificate, a CA or a clock, not with the server's health, so no rule counts
+//! it as a loss. The rules that use this module report it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::observation::{Credential, Failure, NodeName, ProbeKind, Seen, Served, ServerCertificate, TlsFault, Why};
+use crate::observation::{
+    CredentialInfo, NodeName, ProbeFailure, ProbeKind, ProbeOutcome, ServerCertificate, TlsFault, TlsServer,
+    UnknownCause,
+};
 use crate::time::UnixMs;
-use crate::view::{Look, View};
+use crate::view::{ClusterView, ProbeLookup};
 
-/// One server of a node, and how defib asks it.
+/// One server of a node, and how defib probes it.
 #[derive(Debug)]
-pub(crate) struct Server {
-    /// Its name for people.
+pub(crate) struct NodeServer {
+    /// The display name.
     pub(crate) name: &'static str,
-    /// The name of defib's credential for it.
+    /// The name of defib's credential for this server.
     pub(crate) credential: &'static str,
-    /// The probe that asks it.
-    pub(crate) kind: ProbeKind,
+    pub(crate) probe_kind: ProbeKind,
     /// Other probes that use the same port.
-    beside: &'static [ProbeKind],
-    /// The same server in the list of shown certificates.
-    served: Served,
+    same_port_probes: &'static [ProbeKind],
+    /// Identifies the server in the list of presented certificates.
+    certificate_kind: TlsServer,
 }
 
-pub(crate) static APISERVER: Server = Server {
+pub(crate) static APISERVER: NodeServer = NodeServer {
     name: "API server",
     credential: "kubernetes",
-    kind: ProbeKind::Apiserver,
-    beside: &[ProbeKind::ApiserverVersion],
-    served: Served::Apiserver,
+    probe_kind: ProbeKind::Apiserver,
+    same_port_probes: &[ProbeKind::ApiserverVersion],
+    certificate_kind: TlsServer::Apiserver,
 };
 
-pub(crate) static ETCD: Server = Server {
+pub(crate) static ETCD: NodeServer = NodeServer {
     name: "etcd",
     credential: "etcd",
-    kind: ProbeKind::EtcdStatus,
-    beside: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdReadSerializable, ProbeKind::EtcdMembers],
-    served: Served::Etcd,
+    probe_kind: ProbeKind::EtcdStatus,
+    same_port_probes: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdReadSerializable, ProbeKind::EtcdMembers],
+    certificate_kind: TlsServer::Etcd,
 };
 
-pub(crate) static TALOS: Server = Server {
+pub(crate) static TALOS: NodeServer = NodeServer {
     name: "Talos",
     credential: "talos",
-    kind: ProbeKind::TalosServices,
-    beside: &[ProbeKind::TalosContainers, ProbeKind::TalosMachine, ProbeKind::TalosStage],
-    served: Served::Talos,
+    probe_kind: ProbeKind::TalosServices,
+    same_port_probes: &[ProbeKind::TalosContainers, ProbeKind::TalosMachine, ProbeKind::TalosStage],
+    certificate_kind: TlsServer::Talos,
 };
 
-pub(crate) static ALL: [&Server; 3] = [&APISERVER, &ETCD, &TALOS];
+pub(crate) static ALL_SERVERS: [&NodeServer; 3] = [&APISERVER, &ETCD, &TALOS];
 
-/// The probes that ask these servers.
-pub(crate) const KINDS: &[ProbeKind] =
+/// The probes of these servers.
+pub(crate) const PROBE_KINDS: &[ProbeKind] =
     &[ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::TalosServices, ProbeKind::Credentials];
 
-/// Certificates that were made together expire together. If others have all expired by defib's clock, the clock is
-/// wrong.
-const MADE_TOGETHER: Duration = Duration::from_secs(24 * 3_600);
+/// Certificates that were issued together expire together. If unrelated ones have all expired by defib's clock, the
+/// clock is wrong.
+const SAME_ISSUE_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 
-impl Server {
-    /// The newest answer of this node's server itself; none if defib asked Talos about it.
-    pub(crate) fn look<'a>(&self, view: &View<'a>, node: &NodeName) -> Option<Look<'a>> {
-        let look = view.look_node(node, self.kind);
-        let ours =
-            !matches!(look, Look::NotAsked) && !look.listens() && (self.credential == "talos" || !look.through_talos());
-        ours.then_some(look)
+impl NodeServer {
+    /// Returns the newest result from the server itself, or `None` if it was probed through Talos.
+    pub(crate) fn direct_lookup<'a>(&self, view: &ClusterView<'a>, node: &NodeName) -> Option<ProbeLookup<'a>> {
+        let lookup = view.lookup_node(node, self.probe_kind);
+        let is_direct = !matches!(lookup, ProbeLookup::NotConfigured)
+            && !lookup.is_listening()
+            && (self.credential == "talos" || !lookup.is_via_talos());
+        is_direct.then_some(lookup)
     }
 
-    /// The words in which this node's server refuses defib's credential. The end of the connection may overtake the
-    /// alert that says so. Then the refusal on another connection to the same port counts.
-    pub(crate) fn refuses<'a>(&self, view: &View<'a>, node: &NodeName) -> Option<&'a str> {
-        let look = self.look(view, node)?;
-        match look.failure() {
-            Some(Failure::Reset) => self.beside.iter().find_map(|kind| refusal(view.look_node(node, *kind))),
-            _ => refusal(look),
+    /// Returns the message with which this node's server rejects defib's credential. A connection reset may overtake
+    /// the TLS alert; then a rejection on another connection to the same port counts.
+    pub(crate) fn rejection<'a>(&self, view: &ClusterView<'a>, node: &NodeName) -> Option<&'a str> {
+        let lookup = self.direct_lookup(view, node)?;
+        match lookup.failure() {
+            Some(ProbeFailure::Reset) => {
+                self.same_port_probes.iter().find_map(|kind| rejection_message(view.lookup_node(node, *kind)))
+            }
+            _ => rejection_message(lookup),
         }
     }
 
-    /// Why defib does not trust this node's server.
-    pub(crate) fn fault<'a>(&self, view: &View<'a>, node: &NodeName) -> Option<(&'a TlsFault, &'a str)> {
-        match self.look(view, node)?.failure()? {
-            Failure::Tls { fault, detail } => Some((fault, detail)),
+    /// Returns why defib does not trust this node's server.
+    pub(crate) fn tls_fault<'a>(&self, view: &ClusterView<'a>, node: &NodeName) -> Option<(&'a TlsFault, &'a str)> {
+        match self.direct_lookup(view, node)?.failure()? {
+            ProbeFailure::Tls { fault, detail } => Some((fault, detail)),
             _ => None,
         }
     }
 
-    /// defib's credential for it.
-    pub(crate) fn ours<'a>(&self, view: &View<'a>) -> Option<&'a Credential> {
-        view.credentials().ok()?.iter().find(|one| one.what == self.credential)
+    /// Returns defib's credential for this server.
+    pub(crate) fn client_credential<'a>(&self, view: &ClusterView<'a>) -> Option<&'a CredentialInfo> {
+        view.credentials().ok()?.iter().find(|credential| credential.purpose == self.credential)
     }
 
-    /// ` (port 2379)`, where it is known.
-    pub(crate) fn port(&self, view: &View<'_>) -> String {
-        self.ours(view).and_then(|ours| ours.port).map_or_else(String::new, |port| format!(" (port {port})"))
+    /// Returns a suffix such as ` (port 2379)`, or an empty string if the port is unknown.
+    pub(crate) fn port_suffix(&self, view: &ClusterView<'_>) -> String {
+        self.client_credential(view)
+            .and_then(|credential| credential.port)
+            .map_or_else(String::new, |port| format!(" (port {port})"))
     }
 
     /// The nodes whose certificate has expired; none while defib's own clock may be wrong.
-    pub(crate) fn expired<'a>(&self, view: &View<'a>) -> Vec<&'a str> {
+    pub(crate) fn nodes_with_expired_cert<'a>(&self, view: &ClusterView<'a>) -> Vec<&'a str> {
         view.nodes().iter().filter(|node| self.has_expired(view, node)).map(NodeName::as_str).collect()
     }
 
-    /// This node's certificate has expired; false while defib's own clock may be wrong.
-    pub(crate) fn has_expired(&self, view: &View<'_>, node: &NodeName) -> bool {
-        let expired = match self.fault(view, node) {
+    /// Whether this node's certificate has expired; `false` while defib's own clock may be wrong.
+    pub(crate) fn has_expired(&self, view: &ClusterView<'_>, node: &NodeName) -> bool {
+        let expired = match self.tls_fault(view, node) {
             Some((fault, _)) => matches!(fault, TlsFault::Expired(_)),
-            // A server that answers has another certificate by now.
+            // A server that responds has a new certificate by now.
             None => {
-                view.look_node(node, self.kind).facts().is_none() && is_valid(view, node, self.served) == Some(false)
+                view.lookup_node(node, self.probe_kind).facts().is_none()
+                    && is_certificate_valid(view, node, self.certificate_kind) == Some(false)
             }
         };
-        expired && clock_at_fault(view).is_none()
+        expired && detect_wrong_clock(view).is_none()
     }
 
-    /// How long ago the CA of its servers expired. defib itself goes on trusting them. Most clients check the whole
-    /// chain, and refuse the servers from then on, whatever their own certificates say.
-    pub(crate) fn authority_ended(&self, view: &View<'_>) -> Option<Duration> {
-        let end = self.ours(view)?.authority_not_after?;
-        // If no server is trusted any more, they may have had another CA for long.
-        let in_use = view.nodes().iter().any(|node| self.look(view, node).is_some_and(Look::lives));
-        (in_use && end.0 <= view.wall.0).then(|| view.wall.since(end))
+    /// Returns how long ago this server's CA expired. defib itself keeps trusting the server, but most clients verify
+    /// the whole chain and reject it, whatever its own certificate says.
+    pub(crate) fn ca_expired_for(&self, view: &ClusterView<'_>) -> Option<Duration> {
+        let expiry = self.client_credential(view)?.ca_not_after?;
+        // If no server is trusted any more, the CA may have been replaced long ago.
+        let in_use = view.nodes().iter().any(|node| self.direct_lookup(view, node).is_some_and(ProbeLookup::is_alive));
+        (in_use && expiry.0 <= view.wall.0).then(|| view.wall.since(expiry))
     }
 }
 
-/// Whether the certificate that this server of a node showed last is still valid; `None`: it showed none.
-pub(crate) fn is_valid(view: &View<'_>, node: &NodeName, server: Served) -> Option<bool> {
-    let shown = view.get::<Vec<ServerCertificate>>(node).ok()?.iter().find(|one| one.server == server)?;
-    Some(shown.not_after > view.wall)
+/// Whether the certificate that this server last presented is still valid; `None` if it presented none.
+pub(crate) fn is_certificate_valid(view: &ClusterView<'_>, node: &NodeName, server: TlsServer) -> Option<bool> {
+    let certificate = view.get::<Vec<ServerCertificate>>(node).ok()?.iter().find(|cert| cert.server == server)?;
+    Some(certificate.not_after > view.wall)
 }
 
-fn refusal(look: Look<'_>) -> Option<&str> {
-    match look {
-        Look::Fresh(seen) => match &seen.seen {
-            Seen::Unknown(Why::Unauthorized(said)) => Some(said),
+fn rejection_message(lookup: ProbeLookup<'_>) -> Option<&str> {
+    match lookup {
+        ProbeLookup::Fresh(observation) => match &observation.outcome {
+            ProbeOutcome::Unknown(UnknownCause::Unauthorized(message)) => Some(message),
             _ => None,
         },
         _ => None,
     }
 }
 
-/// The servers whose certificates are not valid at this time, if that shows that defib's own clock is wrong. It does if
-/// certificates of unrelated CAs are all invalid now, and were not made together.
-pub(crate) fn clock_at_fault(view: &View<'_>) -> Option<String> {
-    let (mut servers, mut ends, mut early) = (BTreeSet::new(), Vec::<UnixMs>::new(), false);
-    for server in ALL {
+/// Returns the servers with invalid certificates if they show that defib's own clock is wrong: certificates of
+/// unrelated CAs are all invalid now, and were not issued together.
+pub(crate) fn detect_wrong_clock(view: &ClusterView<'_>) -> Option<String> {
+    let (mut servers, mut expiries, mut not_yet_valid) = (BTreeSet::new(), Vec::<UnixMs>::new(), false);
+    for server in ALL_SERVERS {
         for node in view.nodes() {
-            let Some(look) = server.look(view, node) else { continue };
-            match server.fault(view, node) {
+            let Some(lookup) = server.direct_lookup(view, node) else { continue };
+            match server.tls_fault(view, node) {
                 Some((TlsFault::Expired(at), _)) => {
                     servers.insert(server.name);
-                    ends.extend(at);
+                    expiries.extend(at);
                 }
                 Some((TlsFault::NotYetValid(_), _)) => {
                     servers.insert(server.name);
-                    early = true;
+                    not_yet_valid = true;
                 }
                 // One certificate that is valid by defib's clock shows that the clock is right.
-                _ if look.lives() => return None,
+                _ if lookup.is_alive() => return None,
                 _ => {}
             }
         }
     }
-    let apart =
-        ends.iter().max().zip(ends.iter().min()).is_some_and(|(last, first)| last.since(*first) > MADE_TOGETHER);
-    (servers.len() > 1 && (early || apart)).then(|| Vec::from_iter(servers).join(", "))
+    let issued_separately = expiries
+        .iter()
+        .max()
+        .zip(expiries.iter().min())
+        .is_some_and(|(last, first)| last.since(*first) > SAME_ISSUE_WINDOW);
+    (servers.len() > 1 && (not_yet_valid || issued_separately)).then(|| Vec::from_iter(servers).join(", "))
 }
 
-/// Some server answered, even if it only refuses defib, or is not trusted.
-pub(crate) fn heard(view: &View<'_>) -> bool {
-    let speaks = |server: &&Server, node: &NodeName| server.look(view, node).is_some_and(Look::answered);
-    ALL.iter().any(|server| view.nodes().iter().any(|node| speaks(server, node)))
+/// Whether any server responded, even if it rejects defib or is not trusted.
+pub(crate) fn any_responded(view: &ClusterView<'_>) -> bool {
+    let responded = |server: &&NodeServer, node: &NodeName| {
+        server.direct_lookup(view, node).is_some_and(ProbeLookup::has_responded)
+    };
+    ALL_SERVERS.iter().any(|server| view.nodes().iter().any(|node| responded(server, node)))
 }

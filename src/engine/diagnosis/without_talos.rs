@@ -6,50 +6,52 @@
 pub(super) const ETCDCTL: &str = "On a control-plane node, as root: `etcdctl() { crictl exec $(crictl ps -q --name '^etcd$') etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key /etc/kubernetes/pki/etcd/server.key \"$@\"; }`.";
 pub(super) const ETCD_LOG: &str =
     "See its log on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^etcd$')`.";
-pub(super) const API_LOG: &str =
+pub(super) const APISERVER_LOG: &str =
     "See its log on {node}, as root: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-apiserver$')`.";
 pub(super) const KUBELET_LOG: &str = "If the log names no cause, see whether both services run: `systemctl is-active kubelet containerd`. If one does not, see why: `journalctl -u kubelet -u containerd -n 100 --no-pager`.";
 pub(super) const END_BACK_OFF: &str = "When the cause is gone, the kubelet may still wait for minutes in CrashLoopBackOff. End the wait: `systemctl restart kubelet`.";
-pub(super) const RENEW: &str =
+pub(super) const RENEW_ALL_CERTS: &str =
     "If the CAs at the end of that list are valid, run `kubeadm certs renew all` on every control-plane node.";
-pub(super) const RENEW_HERE: &str =
+pub(super) const RENEW_NODE_CERTS: &str =
     "Renew it on {node}, as root: `kubeadm certs renew all`. If the CA has expired, too, replace the CA first.";
-pub(super) const RESTART: &str = "Then restart the control plane there, one node after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
-pub(super) const USE_A_NODE: &str = "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.";
-pub(super) const HOLDER: &str = "See which node holds the address. On each: `ip address | grep -F ' {vip-address}/'`.";
-pub(super) const ISSUE: &str = "On a control-plane node, as root, in `/etc/kubernetes/pki`: `defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out ~/pki --force`.";
-pub(super) const PUT: &str = "Put the new files in place of the old ones on defib's host. If defib runs as a service: `sudo systemctl restart defib`.";
-pub(super) const REPLACE: &str = "Then replace the member: docs/kubeadm.md says how.";
+pub(super) const RESTART_CONTROL_PLANE: &str = "Then restart the control plane there, one node after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^(etcd|kube-apiserver|kube-controller-manager|kube-scheduler)$')`.";
+pub(super) const USE_NODE_ADDRESS: &str =
+    "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.";
+pub(super) const FIND_VIP_HOLDER: &str =
+    "See which node holds the address. On each: `ip address | grep -F ' {vip-address}/'`.";
+pub(super) const ISSUE_CREDENTIALS: &str = "On a control-plane node, as root, in `/etc/kubernetes/pki`: `defib credentials issue --kubernetes ca.crt ca.key --etcd etcd/ca.crt etcd/ca.key --out ~/pki --force`.";
+pub(super) const INSTALL_CREDENTIALS: &str = "Put the new files in place of the old ones on defib's host. If defib runs as a service: `sudo systemctl restart defib`.";
+pub(super) const REPLACE_MEMBER: &str = "Then replace the member: docs/kubeadm.md says how.";
 
 #[cfg(test)]
 mod tests {
-    use crate::diagnosis::{ALL, Rule, Tag};
-    use crate::observation::Needs;
+    use crate::diagnosis::{ALL_RULES, DiagnosisRule, RuleTag};
+    use crate::observation::ProbeRequirement;
 
     #[test]
-    fn without_talos_nobody_is_told_to_use_talosctl_or_a_playbook() {
-        let foreign = |step: &&str| ["talosctl", "Talos", "defib recover"].iter().any(|word| step.contains(word));
-        let opens = |rule: &&&Rule| {
-            let needs = rule.reads.iter().map(|kind| kind.spec().needs);
-            needs.into_iter().any(|needs| !matches!(needs, Needs::Talos | Needs::Logs))
+    fn non_talos_steps_mention_neither_talos_nor_playbooks() {
+        let needs_talos = |step: &&str| ["talosctl", "Talos", "defib recover"].iter().any(|term| step.contains(term));
+        let can_open = |rule: &&&DiagnosisRule| {
+            let needs = rule.probe_kinds.iter().map(|kind| kind.spec().requires);
+            needs.into_iter().any(|needs| !matches!(needs, ProbeRequirement::Talos | ProbeRequirement::Logs))
         };
-        let open = ALL.iter().filter(opens).filter(|rule| !rule.is(Tag::OnlyWithTalos));
+        let rules = ALL_RULES.iter().filter(can_open).filter(|rule| !rule.has_tag(RuleTag::OnlyWithTalos));
         let wrong: Vec<&str> =
-            open.filter(|rule| rule.steps(false).iter().any(foreign)).map(|rule| rule.name).collect();
+            rules.filter(|rule| rule.steps(false).iter().any(needs_talos)).map(|rule| rule.name).collect();
         assert_eq!(wrong, [""; 0]);
     }
 
     #[test]
-    fn without_talos_every_static_pod_that_is_down_has_the_step_that_ends_its_back_off() {
+    fn non_talos_steps_reset_back_off_of_every_down_static_pod() {
         for name in ["apiserver-down", "etcd-member-down", "controller-manager-down", "scheduler-down"] {
-            let steps = crate::diagnosis::rule(name).unwrap().steps(false);
+            let steps = crate::diagnosis::find_rule(name).unwrap().steps(false);
             assert!(steps.iter().any(|step| step.contains("`systemctl restart kubelet`")), "{name}");
         }
     }
 
     #[test]
-    fn every_rule_says_what_to_do_in_three_lines_at_most() {
-        for rule in ALL {
+    fn every_rule_has_one_to_three_steps() {
+        for rule in ALL_RULES {
             let (name, steps) = (rule.name, rule.steps(false));
             assert!((1..=3).contains(&steps.len()) && steps.iter().all(|step| step.ends_with('.')), "{name}");
         }

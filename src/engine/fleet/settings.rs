@@ -1,29 +1,29 @@
-//! The settings for all clusters, with which [`super::Fleet`] starts.
+//! The settings for all clusters, with which [`super::FleetEngine`] starts.
 
 use std::collections::BTreeMap;
 
-use crate::check::Guards;
-use crate::limit::Disruptive;
+use crate::check::GuardSet;
+use crate::limit::DisruptionLimits;
 use crate::observation::ClusterId;
 use crate::playbook::Playbook;
-use crate::settings::{ClusterSettings, Mode};
+use crate::settings::{ClusterSettings, OperatingMode};
 
 /// Everything that is set before the first observation.
 #[derive(Clone, Debug, Default)]
-pub struct Settings {
+pub struct FleetSettings {
     /// Whether defib may act.
-    pub mode: Mode,
+    pub mode: OperatingMode,
     /// The clusters by name.
     pub clusters: BTreeMap<ClusterId, ClusterSettings>,
-    /// The network check addresses. Empty: defib judges its own network only by whether the clusters answer.
-    pub canaries: Vec<String>,
+    /// The network check addresses. If empty, defib assesses its own network only by whether the clusters respond.
+    pub network_checks: Vec<String>,
     /// The playbooks, in the order in which they are considered.
     pub playbooks: Vec<Playbook>,
     /// How often machines may be rebooted, whatever the playbooks say.
-    pub disruptive: Disruptive,
-    /// Judge a single look at once, without any waiting time, and choose no run. A single look from the command line
-    /// cannot know more.
-    pub seen_once: bool,
+    pub disruption_limits: DisruptionLimits,
+    /// Evaluates a single round of probes immediately, without debouncing, and starts no run. Used by one-shot
+    /// commands.
+    pub one_shot: bool,
     /// The active guards: all of them.
-    pub guards: Guards,
+    pub guards: GuardSet,
 }

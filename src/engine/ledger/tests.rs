@@ -1,43 +1,47 @@
-//! Windows, cooldowns and clocks: what frees a limit, and what never does.
+//! Tests for limit windows, cooldowns and clock handling.
 
 use super::*;
 use crate::action::{Action, RebootMode, RestartableService};
-use crate::limit::Limits;
-use crate::playbook::{Playbook, Verify, When};
-use crate::proof::Proof;
+use crate::limit::PlaybookLimits;
+use crate::playbook::{Playbook, PlaybookTrigger, Verification};
+use crate::proof::PlaybookProof;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn playbook(action: Action) -> Playbook {
-    let rule = crate::diagnosis::ALL[0];
+    let rule = crate::diagnosis::ALL_RULES[0];
     Playbook {
         name: "p".into(),
-        when: When { finding: rule, for_: Duration::ZERO },
-        require: Vec::new(),
-        limits: Limits {
-            per_node: Limit { count: 2, window: HOUR },
-            per_cluster: Limit { count: 3, window: HOUR * 6 },
+        trigger: PlaybookTrigger { finding: rule, open_for: Duration::ZERO },
+        requirements: Vec::new(),
+        limits: PlaybookLimits {
+            per_node: RateLimit { count: 2, window: HOUR },
+            per_cluster: RateLimit { count: 3, window: HOUR * 6 },
             cooldown: Duration::from_secs(300),
         },
-        veto: Duration::ZERO,
+        veto_window: Duration::ZERO,
         steps: vec![action],
-        verify: Verify { cleared: vec![rule], within: Duration::from_secs(180), steady_for: Duration::from_secs(20) },
+        verify: Verification {
+            cleared: vec![rule],
+            within: Duration::from_secs(180),
+            steady_for: Duration::from_secs(20),
+        },
         on_failure: None,
-        proof: Proof::Unproven,
-        text: String::new(),
+        proof: PlaybookProof::Unproven,
+        source: String::new(),
         repairs: None,
     }
 }
 
-fn restart() -> Playbook {
+fn restart_playbook() -> Playbook {
     playbook(Action::RestartService { service: RestartableService::Kubelet, deadline: Duration::from_secs(60) })
 }
 
-fn now(mono_s: u64, wall_s: i64) -> Now {
-    Now { mono: Tick(mono_s * 1_000), wall: UnixMs(wall_s * 1_000) }
+fn clocks(mono_s: u64, wall_s: i64) -> ClockReading {
+    ClockReading { mono: MonotonicTime(mono_s * 1_000), wall: UnixMs(wall_s * 1_000) }
 }
 
-fn row(node: &str, run: &str, wall_s: i64) -> Reservation {
+fn reservation(node: &str, run: &str, wall_s: i64) -> Reservation {
     Reservation {
         cluster: "c".into(),
         node: node.into(),
@@ -46,241 +50,290 @@ fn row(node: &str, run: &str, wall_s: i64) -> Reservation {
         class: ActionClass::Service,
         at: UnixMs(wall_s * 1_000),
         age: None,
-        ended: Effect::Unverified,
+        effect: RunEffect::Unverified,
         action: String::new(),
-        unheard: None,
+        unconfirmed_restart: None,
         changed_nothing: false,
     }
 }
 
-fn room(ledger: &Ledger, node: &str, playbook: &Playbook, at: Now) -> Room {
-    room_in(ledger, node, playbook, Used::default(), at)
+fn budget(ledger: &ActionLedger, node: &str, playbook: &Playbook, at: ClockReading) -> BudgetStatus {
+    budget_in_fleet(ledger, node, playbook, WindowUsage::default(), at)
 }
 
-fn room_in(ledger: &Ledger, node: &str, playbook: &Playbook, fleet: Used, at: Now) -> Room {
-    let disruptive = Disruptive::default();
-    let (limits, step) = (&playbook.limits, playbook.step_that_hurts());
+fn budget_in_fleet(
+    ledger: &ActionLedger,
+    node: &str,
+    playbook: &Playbook,
+    fleet_usage: WindowUsage,
+    at: ClockReading,
+) -> BudgetStatus {
+    let disruptive = DisruptionLimits::default();
+    let (limits, step) = (&playbook.limits, playbook.mutating_step());
     let (cluster, node, playbook) = (&"c".into(), &node.into(), &*playbook.name);
-    ledger.room(&Wanted { cluster, node, playbook, limits, step, disruptive, fleet }, at)
+    ledger.check_budget(
+        &BudgetRequest { cluster, node, playbook, limits, step, disruption_limits: disruptive, fleet_usage },
+        at,
+    )
 }
 
-fn uses(ledger: &Ledger, cluster: &str, nodes: &[&str], playbook: &Playbook, at: Now) -> Vec<LimitUse> {
+fn limit_usages(
+    ledger: &ActionLedger,
+    cluster: &str,
+    nodes: &[&str],
+    playbook: &Playbook,
+    at: ClockReading,
+) -> Vec<LimitUsage> {
     let nodes: Vec<NodeName> = nodes.iter().map(|&node| node.to_owned()).collect();
-    ledger.limit_uses(&cluster.to_owned(), &nodes, &playbook.name, &playbook.limits, at)
+    ledger.limit_usages(&cluster.to_owned(), &nodes, &playbook.name, &playbook.limits, at)
 }
 
-fn over(ledger: &Ledger, node: &str, at: Now) -> Option<u64> {
-    room(ledger, node, &restart(), at).over.map(|wait| wait.as_secs())
+fn retry_after_secs(ledger: &ActionLedger, node: &str, at: ClockReading) -> Option<u64> {
+    budget(ledger, node, &restart_playbook(), at).retry_after.map(|wait| wait.as_secs())
 }
 
 #[test]
-fn two_in_the_window_and_the_third_waits_for_the_first_to_leave_it() {
-    let ledger = Ledger::open(vec![row("n", "a", 10_000), row("n", "b", 11_000)], &[], now(0, 12_000));
-    assert_eq!(over(&ledger, "n", now(0, 12_000)), Some(1_600));
-    assert_eq!(over(&ledger, "n", now(1_599, 13_599)), Some(1));
-    assert_eq!(over(&ledger, "n", now(1_600, 13_600)), None);
-    assert_eq!(over(&ledger, "other", now(0, 12_000)), None);
+fn third_run_waits_until_first_leaves_the_window() {
+    let ledger =
+        ActionLedger::open(vec![reservation("n", "a", 10_000), reservation("n", "b", 11_000)], &[], clocks(0, 12_000));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 12_000)), Some(1_600));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(1_599, 13_599)), Some(1));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(1_600, 13_600)), None);
+    assert_eq!(retry_after_secs(&ledger, "other", clocks(0, 12_000)), None);
 }
 
 #[test]
 fn the_cluster_has_a_window_of_its_own() {
-    let ledger = Ledger::open(vec![row("1", "a", 0), row("2", "b", 0), row("3", "c", 0)], &[], now(0, 7_200));
-    assert_eq!(over(&ledger, "4", now(0, 7_200)), Some(6 * 3_600 - 7_200));
+    let ledger = ActionLedger::open(
+        vec![reservation("1", "a", 0), reservation("2", "b", 0), reservation("3", "c", 0)],
+        &[],
+        clocks(0, 7_200),
+    );
+    assert_eq!(retry_after_secs(&ledger, "4", clocks(0, 7_200)), Some(6 * 3_600 - 7_200));
 }
 
 #[test]
 fn a_cooldown_counts_from_any_playbook_on_the_node() {
-    let foreign = Reservation { playbook: "another".into(), ..row("n", "a", 1_000) };
-    let ledger = Ledger::open(vec![foreign], &[], now(0, 1_100));
-    assert_eq!(over(&ledger, "n", now(0, 1_100)), Some(200));
+    let foreign = Reservation { playbook: "another".into(), ..reservation("n", "a", 1_000) };
+    let ledger = ActionLedger::open(vec![foreign], &[], clocks(0, 1_100));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 1_100)), Some(200));
 }
 
 #[test]
-fn no_jump_of_the_wall_clock_refills() {
-    let mut ledger = Ledger::open(vec![row("n", "a", 900)], &[], now(0, 1_000));
-    ledger.reserve(row("n", "b", 1_000), now(0, 1_000));
-    let a_day_ahead = now(400, 1_400 + 86_400);
-    assert_eq!(over(&ledger, "n", a_day_ahead), Some(3_600 - 500), "a jump ahead is not believed");
-    let a_day_back = now(400, 1_400 - 86_400);
+fn wall_clock_jumps_do_not_free_the_window() {
+    let mut ledger = ActionLedger::open(vec![reservation("n", "a", 900)], &[], clocks(0, 1_000));
+    ledger.reserve(reservation("n", "b", 1_000), clocks(0, 1_000));
+    let a_day_ahead = clocks(400, 1_400 + 86_400);
+    assert_eq!(retry_after_secs(&ledger, "n", a_day_ahead), Some(3_600 - 500), "a jump ahead is not believed");
+    let a_day_back = clocks(400, 1_400 - 86_400);
     assert_eq!(
-        over(&ledger, "n", a_day_back),
+        retry_after_secs(&ledger, "n", a_day_back),
         Some(3_600 - 500),
         "a jump back leaves it spent, and no longer than it was"
     );
-    assert_eq!(ledger.stamp(a_day_back), UnixMs(1_400_000), "and is not written down");
+    assert_eq!(ledger.timestamp(a_day_back), UnixMs(1_400_000), "and is not written down");
 }
 
 #[test]
-fn a_stamp_in_the_future_counts_as_new() {
-    let ledger = Ledger::open(vec![row("n", "a", 99_000), row("n", "b", 99_000)], &[], now(0, 1_000));
-    assert_eq!(over(&ledger, "n", now(0, 1_000)), Some(3_600));
-    assert_eq!(over(&ledger, "n", now(600, 1_600)), Some(3_000), "and grows old from then on");
+fn future_timestamp_counts_as_new() {
+    let ledger =
+        ActionLedger::open(vec![reservation("n", "a", 99_000), reservation("n", "b", 99_000)], &[], clocks(0, 1_000));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 1_000)), Some(3_600));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(600, 1_600)), Some(3_000), "and grows old from then on");
 }
 
 #[test]
-fn a_clock_that_was_put_forward_while_nobody_ran_is_not_believed_where_the_machine_tells_better() {
-    let aged = |run| Reservation { age: Some(Duration::from_secs(500)), ..row("n", run, 1_000) };
-    let ledger = Ledger::open(vec![aged("a"), aged("b")], &[], now(0, 1_500 + 86_400));
-    assert_eq!(over(&ledger, "n", now(0, 1_500 + 86_400)), Some(3_100));
+fn known_age_overrides_wall_clock_advanced_while_stopped() {
+    let aged = |run| Reservation { age: Some(Duration::from_secs(500)), ..reservation("n", run, 1_000) };
+    let ledger = ActionLedger::open(vec![aged("a"), aged("b")], &[], clocks(0, 1_500 + 86_400));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 1_500 + 86_400)), Some(3_100));
 }
 
 #[test]
 fn several_steps_of_one_run_count_once() {
-    let ledger = Ledger::open(vec![row("n", "a", 1_000), row("n", "a", 1_010)], &[], now(0, 2_000));
-    assert_eq!(over(&ledger, "n", now(0, 2_000)), None);
+    let ledger =
+        ActionLedger::open(vec![reservation("n", "a", 1_000), reservation("n", "a", 1_010)], &[], clocks(0, 2_000));
+    assert_eq!(retry_after_secs(&ledger, "n", clocks(0, 2_000)), None);
 }
 
 #[test]
-fn disruptive_steps_keep_their_distance_in_the_cluster_whatever_the_node() {
+fn disruptive_steps_are_spaced_across_all_nodes() {
     let reboot = playbook(Action::RebootNode { mode: RebootMode::Default, deadline: Duration::from_secs(60) });
-    let other = Reservation { playbook: "q".into(), class: ActionClass::Disruptive, ..row("other", "a", 1_000) };
-    let ledger = Ledger::open(vec![other], &[], now(0, 1_100));
-    let wait = |playbook| room(&ledger, "n", playbook, now(0, 1_100)).over.map(|wait| wait.as_secs());
+    let disruption =
+        Reservation { playbook: "q".into(), class: ActionClass::Disruptive, ..reservation("other", "a", 1_000) };
+    let ledger = ActionLedger::open(vec![disruption], &[], clocks(0, 1_100));
+    let wait = |playbook| budget(&ledger, "n", playbook, clocks(0, 1_100)).retry_after.map(|wait| wait.as_secs());
     assert_eq!(wait(&reboot), Some(500));
-    assert_eq!(wait(&restart()), None, "a service's restart is no such step");
+    assert_eq!(wait(&restart_playbook()), None, "a service's restart is no such step");
 }
 
 #[test]
 fn a_reservation_is_remembered_for_thirty_days() {
-    let at = |day: i64| now(0, day * 86_400);
-    let mut ledger = Ledger::open(vec![row("n", "a", 86_400), row("m", "b", 3 * 86_400)], &[], at(32));
-    ledger.reserve(row("k", "c", 32 * 86_400), at(32));
-    let last = |node: &str| ledger.last_run(&"c".into(), &node.into(), "p", at(32));
+    let at = |day: i64| clocks(0, day * 86_400);
+    let mut ledger =
+        ActionLedger::open(vec![reservation("n", "a", 86_400), reservation("m", "b", 3 * 86_400)], &[], at(32));
+    ledger.reserve(reservation("k", "c", 32 * 86_400), at(32));
+    let last = |node: &str| ledger.last_run_age(&"c".into(), &node.into(), "p", at(32));
     assert_eq!((last("n"), last("m")), (None, Some(Duration::from_secs(29 * 86_400))));
 }
 
 #[test]
-fn five_runs_in_a_day_exhaust_a_playbook_on_a_node_until_somebody_looks() {
-    let hours = |count: i64| (0..count).map(|n| row("n", &format!("r{n}"), n * 4 * 3_600)).collect::<Vec<_>>();
+fn five_runs_in_a_day_exhaust_a_playbook_until_acknowledged() {
+    let runs = |count: i64| (0..count).map(|n| reservation("n", &format!("r{n}"), n * 4 * 3_600)).collect::<Vec<_>>();
     let month = 86_400 * 20;
-    assert!(!room(&Ledger::open(hours(4), &[], now(0, month)), "n", &restart(), now(0, month)).exhausted);
-    let mut ledger = Ledger::open(hours(5), &[], now(0, month));
-    assert!(room(&ledger, "n", &restart(), now(0, month)).exhausted, "no time alone cures it");
-    assert!(!room(&ledger, "other", &restart(), now(0, month)).exhausted);
-    let six = Ledger::open(hours(6), &[], now(0, month));
-    assert!(room(&six, "n", &restart(), now(0, month)).exhausted, "nor does one run more");
-    ledger.acknowledge("p".into(), "n".into(), now(10, month));
-    assert!(!room(&ledger, "n", &restart(), now(11, month)).exhausted);
+    assert!(
+        !budget(&ActionLedger::open(runs(4), &[], clocks(0, month)), "n", &restart_playbook(), clocks(0, month))
+            .exhausted
+    );
+    let mut ledger = ActionLedger::open(runs(5), &[], clocks(0, month));
+    assert!(budget(&ledger, "n", &restart_playbook(), clocks(0, month)).exhausted, "no time alone cures it");
+    assert!(!budget(&ledger, "other", &restart_playbook(), clocks(0, month)).exhausted);
+    let six = ActionLedger::open(runs(6), &[], clocks(0, month));
+    assert!(budget(&six, "n", &restart_playbook(), clocks(0, month)).exhausted, "nor does one run more");
+    ledger.acknowledge("p".into(), "n".into(), clocks(10, month));
+    assert!(!budget(&ledger, "n", &restart_playbook(), clocks(11, month)).exhausted);
 
-    let what = Ack { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
-    let kept = |at_s: i64| [Kept { what: what.clone(), at: UnixMs(at_s * 1_000), age: None }];
-    let again = |at_s| {
-        Ledger::open(hours(5), &kept(at_s), now(0, month)).is_exhausted(&"c".into(), &"n".into(), "p", now(0, month))
+    let ack = PlaybookAck { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
+    let saved_acks = |at_s: i64| [TimestampedRow { value: ack.clone(), at: UnixMs(at_s * 1_000), age: None }];
+    let exhausted_after_restart = |at_s| {
+        ActionLedger::open(runs(5), &saved_acks(at_s), clocks(0, month)).is_exhausted(
+            &"c".into(),
+            &"n".into(),
+            "p",
+            clocks(0, month),
+        )
     };
-    assert!(!again(17 * 3_600), "an acknowledgement outlives the process");
-    assert!(!again(0), "a run of the same instant was seen by whoever looked");
-    assert!(again(-1), "one that came before the runs says nothing of them");
+    assert!(!exhausted_after_restart(17 * 3_600), "an acknowledgement outlives the process");
+    assert!(!exhausted_after_restart(0), "a run of the same instant was seen by whoever looked");
+    assert!(exhausted_after_restart(-1), "one that came before the runs says nothing of them");
 }
 
 #[test]
-fn an_acknowledgement_ends_the_wait_after_the_runs_before_it_and_no_other() {
-    let what = Ack { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
-    let failed = || vec![Reservation { ended: Effect::CuredNothing, ..row("n", "r", 600) }];
+fn acknowledgement_ends_backoff_of_earlier_runs_only() {
+    let ack = PlaybookAck { cluster: "c".into(), playbook: "p".into(), node: "n".into() };
+    let failed = || vec![Reservation { effect: RunEffect::Ineffective, ..reservation("n", "r", 600) }];
     let waits = |acked_s: i64| {
-        let kept = [Kept { what: what.clone(), at: UnixMs(acked_s * 1_000), age: None }];
-        let ledger = Ledger::open(failed(), &kept, now(0, 1_200));
-        let elsewhere = ledger.cured_nothing(&"c".into(), &"other".into(), "p", None, now(0, 1_200)).is_some();
-        assert_eq!(ledger.failed_here(&"c".into(), &"n".into(), "p", now(0, 1_200)).is_some(), elsewhere);
+        let saved_acks = [TimestampedRow { value: ack.clone(), at: UnixMs(acked_s * 1_000), age: None }];
+        let ledger = ActionLedger::open(failed(), &saved_acks, clocks(0, 1_200));
+        let elsewhere =
+            ledger.ineffective_run_backoff(&"c".into(), &"other".into(), "p", None, clocks(0, 1_200)).is_some();
+        assert_eq!(ledger.last_failure_age(&"c".into(), &"n".into(), "p", clocks(0, 1_200)).is_some(), elsewhere);
         elsewhere
     };
     assert!(waits(599), "the run came after it");
     assert!(!waits(600) && !waits(601), "whoever looked has seen the run");
-    let late = now(0, 600 + i64::try_from(CURED_NOTHING_FOR.as_secs()).unwrap());
-    assert_eq!(Ledger::open(failed(), &[], late).failed_here(&"c".into(), &"n".into(), "p", late), None);
+    let late = clocks(0, 600 + i64::try_from(INEFFECTIVE_RUN_BACKOFF.as_secs()).unwrap());
+    assert_eq!(ActionLedger::open(failed(), &[], late).last_failure_age(&"c".into(), &"n".into(), "p", late), None);
 }
 
 #[test]
-fn the_uses_of_the_limits_agree_with_the_room() {
-    let ledger = Ledger::open(vec![row("n", "a", 10_000), row("n", "b", 11_000)], &[], now(0, 12_000));
+fn limit_usages_agree_with_the_budget() {
+    let ledger =
+        ActionLedger::open(vec![reservation("n", "a", 10_000), reservation("n", "b", 11_000)], &[], clocks(0, 12_000));
     let nodes = ["n", "other"];
-    let used = |at| uses(&ledger, "c", &nodes, &restart(), at);
-    let told = |at| -> Vec<_> {
-        let told = |one: LimitUse| (one.subject.to_string(), one.used, one.of, one.left(), one.room_at);
-        used(at).into_iter().map(told).collect()
+    let used = |at| limit_usages(&ledger, "c", &nodes, &restart_playbook(), at);
+    let summaries = |at| -> Vec<_> {
+        let summarize = |usage: LimitUsage| {
+            (usage.subject.to_string(), usage.used, usage.max_runs, usage.remaining(), usage.available_at)
+        };
+        used(at).into_iter().map(summarize).collect()
     };
-    let full = Some(Tick(1_600_000));
+    let full = Some(MonotonicTime(1_600_000));
     let cluster = ("cluster".to_owned(), 2, 3, 1, None);
-    let other = ("other".to_owned(), 0, 2, 2, None);
-    assert_eq!(told(now(0, 12_000)), [cluster.clone(), ("n".to_owned(), 2, 2, 0, full), other.clone()]);
-    assert_eq!(used(now(0, 12_000)), used(now(1_599, 13_599)), "time alone changes nothing until there is room");
-    assert_eq!(told(now(1_600, 13_600)), [cluster, ("n".to_owned(), 1, 2, 1, None), other]);
-    assert!(uses(&ledger, "elsewhere", &nodes, &restart(), now(0, 12_000)).iter().all(|one| one.used == 0));
+    let idle_node = ("other".to_owned(), 0, 2, 2, None);
+    assert_eq!(summaries(clocks(0, 12_000)), [cluster.clone(), ("n".to_owned(), 2, 2, 0, full), idle_node.clone()]);
+    assert_eq!(used(clocks(0, 12_000)), used(clocks(1_599, 13_599)), "time alone changes nothing until there is room");
+    assert_eq!(summaries(clocks(1_600, 13_600)), [cluster, ("n".to_owned(), 1, 2, 1, None), idle_node]);
+    assert!(
+        limit_usages(&ledger, "elsewhere", &nodes, &restart_playbook(), clocks(0, 12_000))
+            .iter()
+            .all(|usage| usage.used == 0)
+    );
 }
 
 #[test]
-fn a_limit_of_none_names_no_time_at_which_it_has_room() {
-    let mut none = restart();
-    none.limits.per_node.count = 0;
-    let ledger = Ledger::open(Vec::new(), &[], now(0, 12_000));
-    let uses = uses(&ledger, "c", &["n"], &none, now(0, 12_000));
-    let node = uses.iter().find(|one| one.subject == Subject::Node("n".into())).unwrap();
-    assert_eq!((node.left(), node.room_at), (0, None));
-    assert_eq!(room(&ledger, "n", &none, now(0, 12_000)).over, Some(LONGEST_WINDOW));
+fn zero_limit_never_becomes_available() {
+    let mut zero_limit = restart_playbook();
+    zero_limit.limits.per_node.count = 0;
+    let ledger = ActionLedger::open(Vec::new(), &[], clocks(0, 12_000));
+    let usages = limit_usages(&ledger, "c", &["n"], &zero_limit, clocks(0, 12_000));
+    let node = usages.iter().find(|usage| usage.subject == FindingSubject::Node("n".into())).unwrap();
+    assert_eq!((node.remaining(), node.available_at), (0, None));
+    assert_eq!(budget(&ledger, "n", &zero_limit, clocks(0, 12_000)).retry_after, Some(LONGEST_WINDOW));
 }
 
 #[test]
-fn no_set_of_playbooks_takes_a_machine_down_all_day_nor_half_a_fleet_in_an_hour() {
+fn disruption_limits_apply_across_playbooks_per_node_and_fleet() {
     let reboot = playbook(Action::RebootNode { mode: RebootMode::Default, deadline: Duration::from_secs(60) });
-    let row = |playbook: &str, wall_s| Reservation {
+    let disruption = |playbook: &str, wall_s| Reservation {
         playbook: playbook.into(),
         class: ActionClass::Disruptive,
-        ..row("n", playbook, wall_s)
+        ..reservation("n", playbook, wall_s)
     };
-    let at = now(0, 200_000);
-    let day = |rows: Vec<Reservation>, node: &str| room(&Ledger::open(rows, &[], at), node, &reboot, at).over;
-    let three = vec![row("a", 120_000), row("b", 140_000), row("c", 190_000)];
+    let at = clocks(0, 200_000);
+    let day =
+        |rows: Vec<Reservation>, node: &str| budget(&ActionLedger::open(rows, &[], at), node, &reboot, at).retry_after;
+    let three = vec![disruption("a", 120_000), disruption("b", 140_000), disruption("c", 190_000)];
     assert_eq!(day(three[..2].to_vec(), "n"), None);
     assert_eq!(day(three.clone(), "n"), Some(Duration::from_secs(86_400 - 80_000)), "until the first is a day old");
     assert_eq!(day(three.clone(), "other"), None);
-    let ledger = Ledger::open(three, &[], at);
-    assert_eq!(room(&ledger, "n", &restart(), at).over, None, "what takes no machine down is not counted");
+    let ledger = ActionLedger::open(three, &[], at);
+    assert_eq!(
+        budget(&ledger, "n", &restart_playbook(), at).retry_after,
+        None,
+        "what takes no machine down is not counted"
+    );
 
-    let limit = Limit { count: 2, window: HOUR };
-    let used = |ages: &[u64]| Used::of(ages.iter().map(|age| Duration::from_secs(*age)), limit);
-    assert_eq!(used(&[60, 4_000]), Used { runs: 1, full_for: None });
-    assert_eq!(used(&[60, 3_600]), Used { runs: 1, full_for: None }, "what is as old as the window has left it");
+    let limit = RateLimit { count: 2, window: HOUR };
+    let used = |ages: &[u64]| WindowUsage::from_ages(ages.iter().map(|age| Duration::from_secs(*age)), limit);
+    assert_eq!(used(&[60, 4_000]), WindowUsage { runs: 1, full_for: None });
+    assert_eq!(used(&[60, 3_600]), WindowUsage { runs: 1, full_for: None }, "what is as old as the window has left it");
     let full = used(&[60, 600, 4_000]);
-    assert_eq!(full, Used { runs: 2, full_for: Some(Duration::from_secs(3_000)) });
-    let empty = Ledger::open(Vec::new(), &[], at);
-    let told = room_in(&empty, "n", &reboot, full, at);
-    assert_eq!(told.over, Some(Duration::from_secs(3_000)));
-    let told = told.reason.to_string();
-    assert!(told == "limit reached for taking nodes down: all clusters: 2 of 6 runs in 1h", "{told}");
-    assert_eq!(room_in(&empty, "n", &restart(), full, at).over, None);
+    assert_eq!(full, WindowUsage { runs: 2, full_for: Some(Duration::from_secs(3_000)) });
+    let empty = ActionLedger::open(Vec::new(), &[], at);
+    let status = budget_in_fleet(&empty, "n", &reboot, full, at);
+    assert_eq!(status.retry_after, Some(Duration::from_secs(3_000)));
+    let message = status.reason.to_string();
+    assert!(message == "limit reached for taking nodes down: all clusters: 2 of 6 runs in 1h", "{message}");
+    assert_eq!(budget_in_fleet(&empty, "n", &restart_playbook(), full, at).retry_after, None);
 }
 
 #[test]
-fn a_ledger_is_empty_until_something_is_reserved_here_or_was_before() {
-    assert!(!Ledger::open(vec![row("n", "a", 10_000)], &[], now(0, 12_000)).is_empty());
-    let mut ledger = Ledger::open(Vec::new(), &[], now(0, 12_000));
+fn ledger_is_empty_without_new_or_inherited_reservations() {
+    assert!(!ActionLedger::open(vec![reservation("n", "a", 10_000)], &[], clocks(0, 12_000)).is_empty());
+    let mut ledger = ActionLedger::open(Vec::new(), &[], clocks(0, 12_000));
     assert!(ledger.is_empty());
-    ledger.reserve(row("n", "a", 12_000), now(0, 12_000));
+    ledger.reserve(reservation("n", "a", 12_000), clocks(0, 12_000));
     assert!(!ledger.is_empty());
 }
 
 #[test]
-fn a_larger_share_is_remembered_for_good_and_no_other_repair_waits_for_it() {
+fn cpu_share_raise_is_kept_permanently_and_causes_no_cooldown() {
     let (cluster, node) = ("c".to_owned(), "n".to_owned());
     let share = |run: &str, wall_s| Reservation {
         action: "prioritise-vm".into(),
         playbook: "q".into(),
-        ..row("n", run, wall_s)
+        ..reservation("n", run, wall_s)
     };
-    let at = now(0, 12_000);
-    let raised = |rows: Vec<Reservation>| Ledger::open(rows, &[], at).raised_share(&cluster, &node, at);
+    let at = clocks(0, 12_000);
+    let raised = |rows: Vec<Reservation>| ActionLedger::open(rows, &[], at).cpu_share_raise_age(&cluster, &node, at);
     assert_eq!(raised(vec![share("a", 10_000)]), Some(Duration::from_secs(2_000)));
-    assert_eq!(raised(vec![row("n", "a", 10_000)]), None);
+    assert_eq!(raised(vec![reservation("n", "a", 10_000)]), None);
     assert_eq!(raised(vec![Reservation { changed_nothing: true, ..share("a", 10_000) }]), None);
 
-    let mut ledger = Ledger::open(Vec::new(), &[], at);
+    let mut ledger = ActionLedger::open(Vec::new(), &[], at);
     ledger.reserve(share("a", 12_000), at);
-    assert_eq!(ledger.raised_share(&cluster, &node, at), None, "its own step is under way");
-    assert_eq!(room(&ledger, "n", &restart(), now(5, 12_005)).over, None, "no cooldown follows from it");
-    ledger.heard("a", &Outcome::Done(String::new()));
+    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, at), None, "its own step is under way");
+    assert_eq!(
+        budget(&ledger, "n", &restart_playbook(), clocks(5, 12_005)).retry_after,
+        None,
+        "no cooldown follows from it"
+    );
+    ledger.record_outcome("a", &StepOutcome::Done(String::new()));
     let year_s = 365 * 24 * 3_600;
-    let later = now(year_s, 12_000 + year_s.cast_signed());
-    ledger.reserve(row("n", "b", 12_000), later);
-    assert_eq!(ledger.raised_share(&cluster, &node, later), Some(Duration::from_secs(year_s)));
-    ledger.heard("a", &Outcome::Refused(String::new()));
-    assert_eq!(ledger.raised_share(&cluster, &node, later), None);
+    let later = clocks(year_s, 12_000 + year_s.cast_signed());
+    ledger.reserve(reservation("n", "b", 12_000), later);
+    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, later), Some(Duration::from_secs(year_s)));
+    ledger.record_outcome("a", &StepOutcome::Refused(String::new()));
+    assert_eq!(ledger.cpu_share_raise_age(&cluster, &node, later), None);
 }

@@ -1,32 +1,31 @@
-//! The certificates that a node's servers show to their clients.
+//! The certificates that a node's servers present to their clients.
 
 use std::time::Duration;
 
 use crate::time::UnixMs;
 
-/// The certificate that one server of a node shows to its clients.
+/// The certificate that one server of a node presents to its clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerCertificate {
-    /// The server.
-    pub server: Served,
+    pub server: TlsServer,
     /// The names in its certificate; empty if there are none.
     pub names: String,
     /// When the first certificate of its chain expires.
     pub not_after: UnixMs,
-    /// How long that certificate is valid in all. `None` in recordings of older versions.
+    /// That certificate's total validity period. `None` in recordings of older versions.
     pub lifetime: Option<Duration>,
 }
 
-/// How long before its end a certificate should have been renewed: `usual`, but at most a quarter of its lifetime.
-/// Those that live for a day are renewed by a program, usually after half of it.
+/// Returns how long before its expiry a certificate should have been renewed: `default_margin`, but at most a quarter
+/// of its lifetime. One-day certificates are renewed automatically, usually after half of it.
 #[must_use]
-pub fn renewed_before_end(usual: Duration, lifetime: Option<Duration>) -> Duration {
-    lifetime.map_or(usual, |lifetime| usual.min(lifetime / 4))
+pub fn renewal_margin(default_margin: Duration, lifetime: Option<Duration>) -> Duration {
+    lifetime.map_or(default_margin, |lifetime| default_margin.min(lifetime / 4))
 }
 
-/// The servers of a control-plane node that show certificates.
+/// The servers of a control-plane node that present certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Served {
+pub enum TlsServer {
     /// The API server.
     Apiserver,
     /// etcd, for its clients.
@@ -37,15 +36,15 @@ pub enum Served {
     Talos,
 }
 
-impl Served {
-    /// The name for people.
+impl TlsServer {
+    /// Returns the display name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Served::Apiserver => "API server",
-            Served::Etcd => "etcd",
-            Served::EtcdPeers => "etcd (peer port)",
-            Served::Talos => "Talos",
+            TlsServer::Apiserver => "API server",
+            TlsServer::Etcd => "etcd",
+            TlsServer::EtcdPeers => "etcd (peer port)",
+            TlsServer::Talos => "Talos",
         }
     }
 }

@@ -1,42 +1,42 @@
-//! What somebody changed in a cluster, and the facts that only serve to notice it.
+//! Changes made to a cluster, and the facts that only serve to detect them.
 //!
-//! A change opens no finding and starts no action. Left out: how defib notices one (`world`), and whether it is a
-//! suspect (what shows it decides that).
+//! A change opens no finding and starts no action. `world` detects changes; the code that displays one decides whether
+//! it is a suspect.
 
 use std::time::Duration;
 
 use super::NodeName;
 use crate::time::UnixMs;
 
-/// Something that a person, a controller or defib did to a cluster.
+/// A change that an operator, a controller or defib made to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Changed {
+pub struct ClusterChange {
     /// What kind of thing changed.
-    pub sort: Sort,
+    pub kind: ChangeKind,
     /// The node that it concerns; `None`: it may concern all.
     pub node: Option<NodeName>,
-    /// It happened at this time or later, because defib only looks now and then.
+    /// The earliest possible time of the change, because defib only polls periodically.
     pub earliest: UnixMs,
     /// It had happened by this time.
     pub latest: UnixMs,
-    /// In words.
+    /// A human-readable description.
     pub text: String,
 }
 
-impl Changed {
+impl ClusterChange {
     /// A change this long before a fault is shown with it.
-    pub const COUNTS_FOR: Duration = Duration::from_secs(3_600);
+    pub const LOOKBACK: Duration = Duration::from_secs(3_600);
 
     /// Whether it may have happened in the hour before this time.
     #[must_use]
-    pub fn is_before(&self, fault: UnixMs) -> bool {
-        self.earliest <= fault && self.latest >= fault.before(Self::COUNTS_FOR)
+    pub fn may_precede(&self, fault: UnixMs) -> bool {
+        self.earliest <= fault && self.latest >= fault.before(Self::LOOKBACK)
     }
 }
 
 /// What kind of thing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sort {
+pub enum ChangeKind {
     /// New workloads or releases.
     Workloads,
     /// A member joined etcd, or left.
@@ -51,35 +51,41 @@ pub enum Sort {
     Action,
 }
 
-impl Sort {
-    const ALL: [Sort; 6] =
-        [Sort::Workloads, Sort::Member, Sort::Configuration, Sort::Version, Sort::Task, Sort::Action];
+impl ChangeKind {
+    const ALL: [ChangeKind; 6] = [
+        ChangeKind::Workloads,
+        ChangeKind::Member,
+        ChangeKind::Configuration,
+        ChangeKind::Version,
+        ChangeKind::Task,
+        ChangeKind::Action,
+    ];
 
     /// Its name in the journal.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Sort::Workloads => "workloads",
-            Sort::Member => "member",
-            Sort::Configuration => "configuration",
-            Sort::Version => "version",
-            Sort::Task => "task",
-            Sort::Action => "action",
+            ChangeKind::Workloads => "workloads",
+            ChangeKind::Member => "member",
+            ChangeKind::Configuration => "configuration",
+            ChangeKind::Version => "version",
+            ChangeKind::Task => "task",
+            ChangeKind::Action => "action",
         }
     }
 
-    /// The sort with this name.
+    /// Returns the kind with this name.
     #[must_use]
-    pub fn named(name: &str) -> Option<Sort> {
-        Sort::ALL.into_iter().find(|sort| sort.name() == name)
+    pub fn from_name(name: &str) -> Option<ChangeKind> {
+        ChangeKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
 
-/// The workloads that were created since the answer before. The first answer has none.
+/// The workloads that were created since the previous response. The first response has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Workloads {
+pub struct NewWorkloads {
     /// The first few, Helm releases first: `Helm release monitoring/stack`, `DaemonSet monitoring/exporter`.
-    pub named: Vec<String>,
+    pub names: Vec<String>,
     /// How many more there are.
     pub more: u64,
     /// None of them existed this long before the observation's `sent`.
@@ -88,7 +94,7 @@ pub struct Workloads {
 
 /// A task that a hypervisor's host began, whether it still runs or not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BegunTask {
+pub struct StartedHostTask {
     /// The hypervisor's name for it, such as `qmstart` or `vzdump`.
     pub kind: String,
     /// Its guest; `None`: the whole host.
@@ -96,5 +102,5 @@ pub struct BegunTask {
     /// Who began it.
     pub user: String,
     /// When, by the host's clock.
-    pub at: UnixMs,
+    pub started_at: UnixMs,
 }

@@ -1,22 +1,22 @@
 //! What Cluster API has marked on a node's Machine and on its Cluster.
 
-/// The marks of Cluster API: somebody, or a controller, is at work on the node or the cluster.
+/// Cluster API state that shows that an operator or a controller is working on the node or the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ClusterApi {
+pub struct ClusterApiState {
     /// What is paused, `the cluster` or `the machine` (`spec.paused`, `cluster.x-k8s.io/paused`).
     pub paused: Option<String>,
-    /// The node's Machine waits for its remediation, or somebody has asked for one.
-    pub remediated: bool,
-    /// Why the Machine will not stay as it is; `None`: it will.
-    pub replaced: Option<Replaced>,
+    /// The node's Machine is waiting for remediation, or remediation was requested.
+    pub remediating: bool,
+    /// Why the Machine will be replaced or changed, if it will.
+    pub replacement: Option<MachineReplacement>,
     /// No control-plane Machine of the cluster has the node's name or address.
     pub unlisted: bool,
 }
 
-/// Why a Machine will not stay as it is.
+/// Why a Machine will be replaced or changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Replaced {
-    /// It was being deleted, and is gone. Only the engine knows that: it needs two answers.
+pub enum MachineReplacement {
+    /// It was being deleted, and is gone. Only the engine sets this, because it takes two responses.
     Deleted,
     /// It has a `deletionTimestamp`.
     Deleting,
@@ -28,10 +28,10 @@ pub enum Replaced {
     Outdated,
 }
 
-impl ClusterApi {
+impl ClusterApiState {
     /// A controller takes the node out of the cluster, or has done so.
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        matches!(self.replaced, Some(Replaced::Deleting | Replaced::Deleted))
+        matches!(self.replacement, Some(MachineReplacement::Deleting | MachineReplacement::Deleted))
     }
 }

@@ -1,9 +1,9 @@
 //! What a hypervisor reports about a node: its virtual machine, and the host that runs it.
 //!
-//! Both are observations of the *node*. A host may run VMs of several clusters. defib asks it once and hands in the
-//! answer for every node on it. So each cluster judges only its own observations. Every figure that a hypervisor may
-//! omit is an `Option`. A rule that needs an absent figure answers *unknown*, and a check blocks. Left out: other
-//! guests, except those that use most of the host's processors.
+//! Both are observations of the *node*. A host may run VMs of several clusters. defib queries it once and reports the
+//! result for every node on it, so each cluster evaluates only its own observations. Every value that a hypervisor may
+//! omit is an `Option`. A rule that needs an absent value returns *unknown*, and a check blocks. Omits other guests,
+//! except those that use the most CPU time.
 
 use std::fmt;
 
@@ -16,88 +16,77 @@ pub struct HypervisorHost {
     pub cpu_percent: Option<f64>,
     /// Its hardware threads.
     pub cpus: Option<u64>,
-    /// The sum of the virtual processors of all running guests, including containers; `None` unless defib sees every
-    /// guest.
-    pub cpus_promised: Option<u64>,
+    /// The sum of the vCPUs of all running guests, including containers; `None` unless defib sees every guest.
+    pub cpus_allocated: Option<u64>,
     /// Its total memory.
     pub memory_total_bytes: Option<u64>,
     /// Memory in use, including the ZFS cache.
     pub memory_used_bytes: Option<u64>,
-    /// The sum of the memory of all running guests; `None` as for [`Self::cpus_promised`]. Templates never count.
-    pub memory_promised_bytes: Option<u64>,
+    /// The sum of the memory of all running guests; `None` as for [`Self::cpus_allocated`]. Templates never count.
+    pub memory_allocated_bytes: Option<u64>,
     /// Memory that was swapped to disk.
     pub swap_used_bytes: Option<u64>,
     /// Memory that guests share because its content is equal (KSM). The host needs it again when the guests write to
     /// it.
     pub memory_shared_bytes: Option<u64>,
-    /// The guests that use most of its processors, the largest first, at most [`Self::GUESTS_MAX`]. Nodes of this
-    /// cluster may be among them.
-    pub guests: Vec<GuestUse>,
-    /// The tasks that run on it, at most [`Self::TASKS_MAX`].
+    /// The guests that use the most CPU time, largest first, at most [`Self::MAX_GUESTS`]. Nodes of this cluster may be
+    /// among them.
+    pub guests: Vec<GuestUsage>,
+    /// The tasks that run on it, at most [`Self::MAX_TASKS`].
     pub tasks: Vec<HostTask>,
     /// Where defib itself runs on this host; `None`: it does not, or defib cannot see it.
-    pub defib: Option<DefibPlace>,
+    pub defib_location: Option<DefibLocation>,
     /// Whether defib may change the node's VM.
-    pub obeys: Obeys,
+    pub permissions: VmPermissions,
     /// The hosts' own cluster reports that it has no quorum. Then it starts no guest, and changes none.
     pub no_quorum: bool,
     /// The ZFS pool that is being scrubbed or resilvered, if defib sees one.
-    pub scanned_pool: Option<String>,
-    /// The other hosts that are online, first those with most free memory; at most [`Self::OTHERS_MAX`].
-    pub others: Vec<String>,
-    /// The tasks that it began last, the newest first, at most [`Self::TASKS_MAX`].
-    pub begun: Vec<super::BegunTask>,
+    pub scrubbing_pool: Option<String>,
+    /// The other hosts that are online, first those with most free memory; at most [`Self::MAX_OTHER_HOSTS`].
+    pub other_hosts: Vec<String>,
+    /// The most recently started tasks, newest first, at most [`Self::MAX_TASKS`].
+    pub recent_tasks: Vec<super::StartedHostTask>,
 }
 
 /// Whether a hypervisor lets defib change a node's VM.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Obeys {
-    /// Yes, as far as is known.
+pub enum VmPermissions {
+    /// All operations are allowed, as far as is known.
     #[default]
-    Yes,
+    Full,
     /// No token that may change VMs is configured.
     NoToken,
-    /// The hypervisor refuses the token; the reason in its own words.
-    Refuses(String),
+    /// The hypervisor rejects the token, with this message.
+    Denied(String),
     /// The token may start and stop the VM, but not change its CPU share.
-    OnlyPower,
+    PowerOnly,
 }
 
 /// Where defib itself runs on a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DefibPlace {
+pub enum DefibLocation {
     /// On the host itself, beside the guests.
     Host,
     /// In this virtual machine.
-    Vm {
-        /// Its number.
-        id: u64,
-        /// Its name.
-        name: String,
-    },
+    Vm { id: u64, name: String },
     /// In this container.
-    Container {
-        /// Its number.
-        id: u64,
-        /// Its name.
-        name: String,
-    },
+    Container { id: u64, name: String },
 }
 
-/// A guest and the processor time that it uses.
+/// A guest and its CPU usage.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct GuestUse {
-    /// Its number, such as 201, for the commands that a person types.
+pub struct GuestUsage {
+    /// Its ID, such as 201, for the operator's commands.
     pub id: u64,
-    /// Its name.
     pub name: String,
-    /// Processor use, in hardware threads.
+    /// CPU usage, in hardware threads.
     pub cpus_used: f64,
-    /// The share of time, in percent, in which it waited for a processor; `None`: not reported.
+    /// The share of time, in percent, in which it waited for a CPU; `None` if not reported.
     pub pressure_cpu_percent: Option<f64>,
     /// It is a container, not a virtual machine.
     pub container: bool,
-    /// A person may limit it: it is a virtual machine, not a node of any watched cluster, and defib does not run in it.
+    /// An operator may limit it: it is a virtual machine, not a node of any monitored cluster, and defib does not run
+    /// in it.
     pub can_be_limited: bool,
 }
 
@@ -119,11 +108,11 @@ impl HostTask {
 
 impl HypervisorHost {
     /// The largest number of guests in [`Self::guests`].
-    pub const GUESTS_MAX: usize = 5;
+    pub const MAX_GUESTS: usize = 5;
     /// The largest number of tasks in [`Self::tasks`].
-    pub const TASKS_MAX: usize = 8;
-    /// The largest number of hosts in [`Self::others`].
-    pub const OTHERS_MAX: usize = 8;
+    pub const MAX_TASKS: usize = 8;
+    /// The largest number of hosts in [`Self::other_hosts`].
+    pub const MAX_OTHER_HOSTS: usize = 8;
 
     /// Memory in use, in percent.
     #[must_use]
@@ -133,18 +122,18 @@ impl HypervisorHost {
 
     /// The sum of the memory of all running guests, in percent of the host's memory.
     #[must_use]
-    pub fn memory_promised_percent(&self) -> Option<f64> {
-        percent(self.memory_promised_bytes, self.memory_total_bytes)
+    pub fn memory_allocated_percent(&self) -> Option<f64> {
+        percent(self.memory_allocated_bytes, self.memory_total_bytes)
     }
 
-    /// Virtual processors of all running guests for each hardware thread.
+    /// Returns the vCPUs of all running guests per hardware thread.
     #[must_use]
-    pub fn cpus_promised_each(&self) -> Option<f64> {
-        percent(self.cpus_promised, self.cpus).map(|percent| percent / 100.0)
+    pub fn cpu_overcommit_ratio(&self) -> Option<f64> {
+        percent(self.cpus_allocated, self.cpus).map(|percent| percent / 100.0)
     }
 }
 
-/// `None` if either figure is absent.
+/// `None` if either value is absent.
 #[expect(clippy::cast_precision_loss, reason = "a ratio in percent")]
 fn percent(part: Option<u64>, whole: Option<u64>) -> Option<f64> {
     let (part, whole) = (part?, whole.filter(|whole| *whole > 0)?);
@@ -154,16 +143,15 @@ fn percent(part: Option<u64>, whole: Option<u64>) -> Option<f64> {
 /// The virtual machine of a node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct VirtualMachine {
-    /// Its number, such as 101, for the commands that a person types.
+    /// Its ID, such as 101, for the operator's commands.
     pub id: u64,
     /// The host that runs it.
     pub host: String,
-    /// Its state.
     pub state: VmState,
-    /// Whether its QEMU answers (QMP); `None`: defib did not ask for it.
-    pub answers: Option<bool>,
+    /// Whether its QEMU responds (QMP); `None` if defib did not query it.
+    pub qmp_responds: Option<bool>,
     /// Who stopped it; `None`: it is not stopped, or this is unknown.
-    pub stopped_by: Option<StoppedBy>,
+    pub stopped_by: Option<VmStopInitiator>,
     /// Whether it starts with its host (`onboot`); `None`: not configured.
     pub starts_with_host: Option<bool>,
     /// The lock on its configuration, such as `backup`, `migrate` or `snapshot`.
@@ -171,20 +159,20 @@ pub struct VirtualMachine {
     /// A running task on it or on its whole host, such as `vzdump` or `startall`.
     pub task: Option<String>,
     /// Its state in the cluster's resource manager (HA); `None`: HA does not manage it.
-    pub ha: Option<String>,
-    /// Its effective share of the host's processors.
+    pub ha_state: Option<String>,
+    /// Its effective CPU share on the host.
     pub cpu_units: Option<u64>,
     /// The share of a guest without a configured share: 100 under cgroup v2, 1024 under v1.
     pub cpu_units_default: Option<u64>,
     /// The largest share among the other running guests on its host that are not nodes of this cluster; 0: there are
     /// none.
-    pub cpu_units_beside: Option<u64>,
-    /// The most processors that it may use (`cpulimit`), whatever its share; `None`: no limit, or not reported.
+    pub neighbour_cpu_units: Option<u64>,
+    /// The most CPUs that it may use (`cpulimit`), whatever its share; `None` if unlimited or not reported.
     pub cpu_limit: Option<f64>,
-    /// Its recent CPU use, in percent of its virtual processors. An exact 0 counts as unknown, because Proxmox VE
-    /// reports 0 before its first measurement.
+    /// Its recent CPU usage, in percent of its vCPUs. An exact 0 counts as unknown, because Proxmox VE reports 0 before
+    /// its first measurement.
     pub cpu_percent: Option<f64>,
-    /// The share of time, in percent, in which it waited for a processor (PSI, over ten seconds). An exact 0 counts as
+    /// The share of time, in percent, in which it waited for a CPU (PSI, over ten seconds). An exact 0 counts as
     /// unknown, because kernels that do not measure it report 0, too.
     pub pressure_cpu_percent: Option<f64>,
     /// Its memory.
@@ -193,7 +181,7 @@ pub struct VirtualMachine {
     pub memory_reclaimed_bytes: Option<u64>,
     /// The host may take memory back down to this size (`balloon`); `None`: it may not take any, or this is not
     /// reported.
-    pub memory_least_bytes: Option<u64>,
+    pub balloon_min_bytes: Option<u64>,
     /// Only the configuration says that this VM is the node. The VM has a UUID, but defib does not know the node's
     /// UUID.
     pub unverified: bool,
@@ -202,50 +190,50 @@ pub struct VirtualMachine {
 }
 
 impl VirtualMachine {
-    /// Below this CPU use the guest hangs: even an idle control plane writes, renews and answers.
-    pub const FLAT_BELOW_PERCENT: f64 = 1.0;
+    /// Below this CPU usage the guest is hung: even an idle control plane writes, renews leases and serves requests.
+    pub const HUNG_BELOW_PERCENT: f64 = 1.0;
     /// From this CPU use on, the guest is in an endless loop, or needs more than it gets.
     pub const PEGGED_FROM_PERCENT: f64 = 98.0;
 
     /// Its CPU use; `None`: unknown.
     #[must_use]
-    pub fn cpu(&self) -> Option<f64> {
+    pub fn cpu_usage(&self) -> Option<f64> {
         self.cpu_percent.filter(|percent| *percent > 0.0)
     }
 
-    /// The share of time in which it waited for a processor; `None`: unknown.
+    /// Returns the share of time in which it waited for a CPU, if known.
     #[must_use]
-    pub fn pressure(&self) -> Option<f64> {
+    pub fn cpu_pressure(&self) -> Option<f64> {
         self.pressure_cpu_percent.filter(|percent| *percent > 0.0)
     }
 
     /// A task deletes it with its disks.
     #[must_use]
-    pub fn is_destroyed(&self) -> bool {
+    pub fn is_being_destroyed(&self) -> bool {
         self.task.as_deref() == Some("qmdestroy")
     }
 
     /// A task reboots or resets it.
     #[must_use]
-    pub fn is_restarted(&self) -> bool {
+    pub fn is_being_restarted(&self) -> bool {
         matches!(self.task.as_deref(), Some("qmreboot" | "qmreset"))
     }
 
-    /// Everything that is at work on it.
-    pub fn work(&self) -> impl Iterator<Item = Work<'_>> {
-        let settled = |word: &&String| HA_SETTLED.contains(&word.as_str());
-        let state = if let VmState::Busy(word) = &self.state { Some(Work::Qemu(word)) } else { None };
-        let lock = self.lock.as_deref().map(Work::Lock);
-        let task = self.task.as_deref().map(Work::Task);
-        let manager = self.ha.as_ref().filter(|word| !settled(word)).map(|word| Work::Manager(word));
+    /// Returns the operations that are in progress on the VM.
+    pub fn active_operations(&self) -> impl Iterator<Item = VmActivity<'_>> {
+        let is_settled = |name: &&String| HA_IDLE_STATES.contains(&name.as_str());
+        let state = if let VmState::Busy(name) = &self.state { Some(VmActivity::Qemu(name)) } else { None };
+        let lock = self.lock.as_deref().map(VmActivity::Lock);
+        let task = self.task.as_deref().map(VmActivity::Task);
+        let manager = self.ha_state.as_ref().filter(|name| !is_settled(name)).map(|name| VmActivity::HaManager(name));
         [lock, task, manager, state].into_iter().flatten()
     }
 
-    /// Why it looks unhealthy to its hypervisor, in words; `None`: it runs and works, or its state is unknown.
+    /// Describes why the VM looks unhealthy to its hypervisor; `None` if it runs normally, or its state is unknown.
     #[must_use]
-    pub fn ill(&self) -> Option<String> {
-        match (&self.state, self.cpu()) {
-            (VmState::Running, Some(cpu)) if cpu < Self::FLAT_BELOW_PERCENT => {
+    pub fn describe_problem(&self) -> Option<String> {
+        match (&self.state, self.cpu_usage()) {
+            (VmState::Running, Some(cpu)) if cpu < Self::HUNG_BELOW_PERCENT => {
                 Some(format!("runs and uses {cpu:.1} % of its processors"))
             }
             (VmState::Running, Some(cpu)) if cpu >= Self::PEGGED_FROM_PERCENT => {
@@ -257,40 +245,40 @@ impl VirtualMachine {
     }
 }
 
-/// States of the resource manager in which it is not at work: the VM is in the requested state, or HA ignores it.
-const HA_SETTLED: [&str; 6] = ["started", "enabled", "stopped", "disabled", "ignored", HA_ERROR];
+/// HA states in which the resource manager is idle: the VM is in the requested state, or HA ignores it.
+const HA_IDLE_STATES: [&str; 6] = ["started", "enabled", "stopped", "disabled", "ignored", HA_ERROR];
 
-/// The resource manager has given up on the VM. It does nothing until a person disables the resource.
+/// The resource manager has given up on the VM. It does nothing until an operator disables the resource.
 pub const HA_ERROR: &str = "error";
 
-/// What is at work on a virtual machine.
+/// An operation in progress on a virtual machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Work<'a> {
+pub enum VmActivity<'a> {
     /// An operation that locked its configuration.
     Lock(&'a str),
     /// A task of its host.
     Task(&'a str),
     /// The resource manager, which is changing it to this state.
-    Manager(&'a str),
+    HaManager(&'a str),
     /// Its own QEMU, while the VM is being moved or saved.
     Qemu(&'a str),
 }
 
-impl Work<'_> {
+impl VmActivity<'_> {
     /// Whether it is a backup. A backup blocks every step except one: a paused VM can be resumed.
     #[must_use]
     pub fn is_backup(self) -> bool {
-        matches!(self, Work::Lock("backup") | Work::Task("vzdump"))
+        matches!(self, VmActivity::Lock("backup") | VmActivity::Task("vzdump"))
     }
 }
 
-impl fmt::Display for Work<'_> {
+impl fmt::Display for VmActivity<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Work::Lock(what) => write!(f, "it is locked for {what}"),
-            Work::Task(task) => write!(f, "task {task} is under way"),
-            Work::Manager(word) => write!(f, "its resource manager says {word}"),
-            Work::Qemu(word) => write!(f, "it is being moved or saved ({word})"),
+            VmActivity::Lock(lock) => write!(f, "it is locked for {lock}"),
+            VmActivity::Task(task) => write!(f, "task {task} is under way"),
+            VmActivity::HaManager(state) => write!(f, "its resource manager says {state}"),
+            VmActivity::Qemu(state) => write!(f, "it is being moved or saved ({state})"),
         }
     }
 }
@@ -313,13 +301,13 @@ pub enum VmState {
     Suspended,
     /// Its guest is off. The process still exists, usually for a backup.
     ShutDown,
-    /// Its guest crashed; the word is `internal-error`, `guest-panicked` or `watchdog`.
+    /// Its guest crashed; the status is `internal-error`, `guest-panicked` or `watchdog`.
     Crashed(String),
-    /// It is being moved or saved; the word is, for example, `save-vm`.
+    /// It is being migrated or saved; the status is, for example, `save-vm`.
     Busy(String),
     /// The hypervisor listed it before, and no longer does.
     Unlisted,
-    /// The hypervisor does not know the state, or reports a word that defib does not know.
+    /// The hypervisor does not know the state, or reports a status that defib does not know.
     Unknown(String),
 }
 
@@ -332,7 +320,7 @@ impl VmState {
 
     /// Whether it is paused and continues where it stopped as soon as it is resumed.
     #[must_use]
-    pub fn can_be_woken(&self) -> bool {
+    pub fn is_resumable(&self) -> bool {
         matches!(self, VmState::Paused | VmState::Prelaunch | VmState::Suspended)
     }
 }
@@ -348,32 +336,32 @@ impl fmt::Display for VmState {
             VmState::Suspended => f.write_str("suspended"),
             VmState::ShutDown => f.write_str("shut down"),
             VmState::Unlisted => f.write_str("no longer listed"),
-            VmState::Crashed(word) => write!(f, "halted after a crash ({word})"),
-            VmState::Busy(word) | VmState::Unknown(word) => f.write_str(word),
+            VmState::Crashed(status) => write!(f, "halted after a crash ({status})"),
+            VmState::Busy(status) | VmState::Unknown(status) => f.write_str(status),
         }
     }
 }
 
 /// Who stopped a virtual machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StoppedBy {
-    /// A person, by a task under this user name.
-    Person(String),
+pub enum VmStopInitiator {
+    /// An operator, through a task under this user name.
+    User(String),
     /// Its host, which shut down or stops all its guests.
     Host,
     /// The resource manager (HA), which was configured to stop it.
-    Manager,
+    HaManager,
     /// Nothing outside: it was shut down from inside, crashed, or was killed.
-    Itself,
+    Guest,
 }
 
-impl fmt::Display for StoppedBy {
+impl fmt::Display for VmStopInitiator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            StoppedBy::Person(who) => f.write_str(who),
-            StoppedBy::Host => f.write_str("its host"),
-            StoppedBy::Manager => f.write_str("the resource manager (HA)"),
-            StoppedBy::Itself => f.write_str("itself"),
+            VmStopInitiator::User(user) => f.write_str(user),
+            VmStopInitiator::Host => f.write_str("its host"),
+            VmStopInitiator::HaManager => f.write_str("the resource manager (HA)"),
+            VmStopInitiator::Guest => f.write_str("itself"),
         }
     }
 }

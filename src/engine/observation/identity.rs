@@ -1,10 +1,10 @@
-//! Which machine answers at a node's address: three names of one machine, read over one connection.
+//! Identifies the machine at a node's address: three names of one machine, read over one connection.
 //!
 //! A node is configured under its machine's host name. Domains and upper or lower case do not matter.
 
 /// How the machine at an address identifies itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Identity {
+pub struct MachineIdentity {
     /// Its host name.
     pub host_name: String,
     /// The name in its certificate; empty if there is none.
@@ -17,24 +17,24 @@ pub struct Identity {
     pub uuid: Option<String>,
 }
 
-impl Identity {
+impl MachineIdentity {
     /// Whether its host name is that of this node.
     #[must_use]
-    pub fn is(&self, node: &str) -> bool {
+    pub fn matches_node(&self, node: &str) -> bool {
         same_host(&self.host_name, node)
     }
 
-    /// Whether its certificate names the machine itself, or names nobody.
+    /// Whether its certificate names the machine itself, or has no name.
     #[must_use]
-    pub fn shows_its_own(&self) -> bool {
+    pub fn has_matching_certificate(&self) -> bool {
         self.certificate_name.is_empty() || same_host(&self.certificate_name, &self.host_name)
     }
 }
 
 /// Whether both names mean the same host, with or without a domain.
-fn same_host(one: &str, other: &str) -> bool {
-    let first = one.split('.').next().unwrap_or_default();
-    first.eq_ignore_ascii_case(other.split('.').next().unwrap_or_default())
+fn same_host(left: &str, right: &str) -> bool {
+    let first = left.split('.').next().unwrap_or_default();
+    first.eq_ignore_ascii_case(right.split('.').next().unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -42,15 +42,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_domain_and_the_case_of_letters_make_no_other_machine() {
-        let who = |host_name: &str| Identity { host_name: host_name.to_owned(), ..Identity::default() };
+    fn host_names_match_ignoring_domain_and_case() {
+        let identity =
+            |host_name: &str| MachineIdentity { host_name: host_name.to_owned(), ..MachineIdentity::default() };
         for (host_name, node) in [("cp1", "cp1"), ("cp1", "cp1.example.com"), ("CP1.example.com", "cp1")] {
-            assert!(who(host_name).is(node), "{host_name} {node}");
+            assert!(identity(host_name).matches_node(node), "{host_name} {node}");
         }
         for (host_name, node) in [("cp1", "cp2"), ("cp1", "cp10"), ("", "cp1"), ("example.com", "cp1.example.com")] {
-            assert!(!who(host_name).is(node), "{host_name} {node}");
+            assert!(!identity(host_name).matches_node(node), "{host_name} {node}");
         }
-        let shown = |name: &str| Identity { certificate_name: name.to_owned(), ..who("cp1") }.shows_its_own();
-        assert!(shown("") && shown("cp1.example.com") && !shown("cp2"));
+        let matches_certificate = |name: &str| {
+            MachineIdentity { certificate_name: name.to_owned(), ..identity("cp1") }.has_matching_certificate()
+        };
+        assert!(matches_certificate("") && matches_certificate("cp1.example.com") && !matches_certificate("cp2"));
     }
 }

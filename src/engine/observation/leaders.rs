@@ -10,15 +10,15 @@ use super::{CONTROLLER_MANAGER, SCHEDULER};
 
 /// The leases of both, as one member of etcd has them; `None`: there is no such lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leaders {
+pub struct LeaderLeases {
     /// How long ago the scheduler's lease was renewed.
     pub scheduler: Option<Duration>,
     /// How long ago the controller manager's lease was renewed.
     pub controller_manager: Option<Duration>,
 }
 
-impl Leaders {
-    /// How long ago the lease of this program was renewed. `name` is the name of its container.
+impl LeaderLeases {
+    /// Returns how long ago this component's lease was renewed. `name` is the name of its container.
     #[must_use]
     pub fn renewed_ago(&self, name: &str) -> Option<Duration> {
         match name {

@@ -1,8 +1,8 @@
-//! What a kernel's log says about one process that was killed because memory ran out.
+//! OOM kills, as reported in a kernel's log.
 
 use std::time::Duration;
 
-/// One process that was killed because memory ran out.
+/// One OOM-killed process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OomKill {
     /// Its name, such as `kube-apiserver`.
@@ -10,30 +10,31 @@ pub struct OomKill {
     /// The memory that it used; 0 if the log does not say.
     pub rss_bytes: u64,
     /// How long before the observation's `sent` it was killed, by the machine's clock.
-    pub ago: Duration,
+    pub age: Duration,
     /// What the kernel logged before the kill; `None`: Talos killed it, the kernel left its report out because it
     /// wrote too many, or a newer kill of this process has one.
     pub report: Option<OomReport>,
 }
 
-/// The kernel's report of a kill. Without a table of tasks (`vm.oom_dump_tasks = 0`), it names no users.
+/// The kernel's OOM report. Without a task table (`vm.oom_dump_tasks = 0`), it names no consumers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OomReport {
     /// Whose memory ran out.
-    pub ran_out: RanOut,
+    pub scope: OomScope,
     /// The size of that memory; `None`: the log does not say.
     pub limit_bytes: Option<u64>,
     /// What all processes in the table used.
     pub used_bytes: u64,
-    /// Those that used most, the largest first. Processes of one name count as one. Bounded by the probe.
-    pub users: Vec<MemoryUser>,
-    /// Those that the kernel kills first, in that order. Bounded by the probe.
-    pub first: Vec<MemoryUser>,
+    /// The processes that used the most memory, largest first. Processes of one name count as one. Bounded by the
+    /// probe.
+    pub top_consumers: Vec<MemoryConsumer>,
+    /// The processes that the kernel kills first, in that order. Bounded by the probe.
+    pub kill_order: Vec<MemoryConsumer>,
 }
 
 /// Whose memory ran out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum RanOut {
+pub enum OomScope {
     /// That of the whole machine.
     #[default]
     Machine,
@@ -45,7 +46,7 @@ pub enum RanOut {
 
 /// A process in the kernel's table of tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MemoryUser {
+pub struct MemoryConsumer {
     /// Its name; the kernel keeps 15 bytes of it.
     pub name: String,
     /// Its resident memory. Pages of files are left out if the kernel lists them separately.

@@ -5,46 +5,47 @@ use std::time::Duration;
 
 /// Leases that stop at the same moment can appear to stop this far apart: each was renewed within 10 s, and defib reads
 /// them every 10 s.
-const TOGETHER: Duration = Duration::from_secs(30);
+const SIMULTANEOUS_WINDOW: Duration = Duration::from_secs(30);
 /// The largest number of names that are kept.
-const NAMES_MAX: usize = 5;
+const MAX_NAMES: usize = 5;
 
 /// The leases of the cluster's nodes, as one member of etcd has them. Only leases that defib saw being renewed count,
 /// because the lease of a machine that was switched off long ago still exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLeases {
     /// How many leases were renewed until the others stopped. It includes those that stopped.
-    pub moved: u64,
+    pub active: u64,
     /// How many leases stopped together, at least 45 s ago.
     pub stopped: u64,
-    /// How long ago the last of these was renewed.
-    pub still_for: Duration,
-    /// The first few node names of these.
+    /// How long ago the last of the stopped leases was renewed.
+    pub stopped_for: Duration,
+    /// The first few node names of the stopped leases.
     pub names: Vec<String>,
 }
 
 impl NodeLeases {
     /// A lease without a renewal for this long has missed four renewals. Kubernetes marks its node as lost after 40 to
     /// 50 s.
-    pub const STILL_AFTER: Duration = Duration::from_secs(45);
+    pub const STALE_AFTER: Duration = Duration::from_secs(45);
 
-    /// Uses the leases that defib saw being renewed, each with the time since its last renewal.
-    pub fn of<'a>(moved: impl IntoIterator<Item = (Duration, &'a str)>) -> NodeLeases {
-        let (mut still, moving): (Vec<_>, Vec<_>) = moved.into_iter().partition(|(ago, _)| *ago >= Self::STILL_AFTER);
-        still.sort_unstable();
+    /// Summarizes the leases that defib saw being renewed, given the time since each one's last renewal.
+    pub fn from_renewal_ages<'a>(leases: impl IntoIterator<Item = (Duration, &'a str)>) -> NodeLeases {
+        let (mut stale, renewing): (Vec<_>, Vec<_>) =
+            leases.into_iter().partition(|(age, _)| *age >= Self::STALE_AFTER);
+        stale.sort_unstable();
         // The largest group that stopped together. Leases that stopped before it were already gone.
         let group = |from: usize| {
-            let rest = still.get(from..).unwrap_or_default();
-            let last = rest.first().map_or(Duration::ZERO, |(ago, _)| *ago + TOGETHER);
-            (from, rest.partition_point(|(ago, _)| *ago <= last))
+            let rest = stale.get(from..).unwrap_or_default();
+            let last = rest.first().map_or(Duration::ZERO, |(age, _)| *age + SIMULTANEOUS_WINDOW);
+            (from, rest.partition_point(|(age, _)| *age <= last))
         };
-        let (from, stopped) = (0..still.len()).map(group).max_by_key(|(_, count)| *count).unwrap_or_default();
-        let together = still.get(from..from + stopped).unwrap_or_default();
+        let (from, stopped) = (0..stale.len()).map(group).max_by_key(|(_, count)| *count).unwrap_or_default();
+        let largest_group = stale.get(from..from + stopped).unwrap_or_default();
         NodeLeases {
-            moved: (moving.len() + from + stopped) as u64,
+            active: (renewing.len() + from + stopped) as u64,
             stopped: stopped as u64,
-            still_for: together.first().map_or(Duration::ZERO, |(ago, _)| *ago),
-            names: together.iter().take(NAMES_MAX).map(|(_, name)| (*name).to_owned()).collect(),
+            stopped_for: largest_group.first().map_or(Duration::ZERO, |(age, _)| *age),
+            names: largest_group.iter().take(MAX_NAMES).map(|(_, name)| (*name).to_owned()).collect(),
         }
     }
 
@@ -52,7 +53,7 @@ impl NodeLeases {
     /// cause.
     #[must_use]
     pub fn most_stopped(&self) -> bool {
-        self.stopped > 1 && self.stopped.saturating_mul(3) >= self.moved.saturating_mul(2)
+        self.stopped > 1 && self.stopped.saturating_mul(3) >= self.active.saturating_mul(2)
     }
 }
 
@@ -62,17 +63,17 @@ mod tests {
 
     #[test]
     fn only_leases_that_stop_together_are_an_outage() {
-        let of = |ago_s: &[u64]| {
-            let leases = NodeLeases::of(ago_s.iter().map(|ago_s| (Duration::from_secs(*ago_s), "w")));
-            (leases.moved, leases.stopped, leases.most_stopped())
+        let summarize = |ago_s: &[u64]| {
+            let leases = NodeLeases::from_renewal_ages(ago_s.iter().map(|ago_s| (Duration::from_secs(*ago_s), "w")));
+            (leases.active, leases.stopped, leases.most_stopped())
         };
-        assert_eq!(of(&[]), (0, 0, false));
-        assert_eq!(of(&[0, 10, 44]), (3, 0, false));
-        assert_eq!(of(&[50, 55, 70, 3]), (4, 3, true));
-        assert_eq!(of(&[50, 55, 3, 3]), (4, 2, false), "half of them");
-        assert_eq!(of(&[600]), (1, 1, false), "one alone");
-        assert!(!of(&[50, 4_000, 8_000, 12_000, 3]).2, "each at another time");
-        assert_eq!(of(&[60, 900, 905, 910, 920]), (5, 4, true), "another that stopped later does not hide them");
-        assert_eq!(of(&[60, 61, 9_000]), (2, 2, true), "one that was off already does not count");
+        assert_eq!(summarize(&[]), (0, 0, false));
+        assert_eq!(summarize(&[0, 10, 44]), (3, 0, false));
+        assert_eq!(summarize(&[50, 55, 70, 3]), (4, 3, true));
+        assert_eq!(summarize(&[50, 55, 3, 3]), (4, 2, false), "half of them");
+        assert_eq!(summarize(&[600]), (1, 1, false), "one alone");
+        assert!(!summarize(&[50, 4_000, 8_000, 12_000, 3]).2, "each at another time");
+        assert_eq!(summarize(&[60, 900, 905, 910, 920]), (5, 4, true), "another that stopped later does not hide them");
+        assert_eq!(summarize(&[60, 61, 9_000]), (2, 2, true), "one that was off already does not count");
     }
 }

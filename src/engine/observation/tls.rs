@@ -1,4 +1,4 @@
-//! Why TLS fails, as far as rules must distinguish it. The text for people is in [`super::Failure::Tls`].
+//! TLS failure kinds, as far as rules must distinguish them. The display text is in [`super::ProbeFailure::Tls`].
 
 use crate::time::UnixMs;
 
@@ -24,9 +24,9 @@ impl TlsFault {
     /// Whether both have the same cause. Two expired certificates always do, whatever their dates. Two unknown CAs do
     /// only if they are the same CA.
     #[must_use]
-    pub fn is_like(&self, other: &TlsFault) -> bool {
+    pub fn has_same_cause(&self, other: &TlsFault) -> bool {
         match (self, other) {
-            (TlsFault::UnknownAuthority(one), TlsFault::UnknownAuthority(other)) => one == other,
+            (TlsFault::UnknownAuthority(issuer), TlsFault::UnknownAuthority(other_issuer)) => issuer == other_issuer,
             _ => std::mem::discriminant(self) == std::mem::discriminant(other),
         }
     }

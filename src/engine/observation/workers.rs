@@ -1,68 +1,68 @@
-//! The workers of a cluster: every node that is no control plane. defib finds them by itself, and never repairs one.
+//! The workers of a cluster: every node that is not a control plane. defib discovers them, and never repairs one.
 //!
-//! A worker that is well is only counted. Every age counts from the observation's `sent`.
+//! A healthy worker is only counted. Every age counts from the observation's `sent`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{NodeName, OomKill, StoppedBy, VmState};
+use super::{NodeName, OomKill, VmState, VmStopInitiator};
 
 /// What defib knows of the workers.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Workers {
+pub struct WorkerPool {
     /// How many there are; `None`: defib may read neither their leases nor the nodes.
-    pub all: Option<u64>,
+    pub total: Option<u64>,
     /// How many of them do not report. A cordoned worker does not count: somebody works on it.
     pub lost: u64,
-    /// Those that are lost, or were within [`Self::REMEMBERED_FOR`]: the worst first, at most [`Self::TROUBLED_MAX`].
-    pub troubled: Vec<Worker>,
-    /// The versions of the kubelets on the others.
-    pub well_versions: Vec<String>,
+    /// The workers that are lost, or were within [`Self::HISTORY_WINDOW`]: worst first, at most
+    /// [`Self::MAX_UNHEALTHY`].
+    pub unhealthy: Vec<WorkerNode>,
+    /// The kubelet versions of the healthy workers.
+    pub healthy_versions: Vec<String>,
     /// Whether each configured control-plane node is Ready, as far as the same sources show it.
     pub control_plane_ready: BTreeMap<NodeName, bool>,
 }
 
-impl Workers {
-    /// The largest number of workers in [`Self::troubled`].
-    pub const TROUBLED_MAX: usize = 32;
+impl WorkerPool {
+    /// The largest number of workers in [`Self::unhealthy`].
+    pub const MAX_UNHEALTHY: usize = 32;
     /// A change between Ready and NotReady counts for this long.
-    pub const REMEMBERED_FOR: Duration = Duration::from_secs(3_600);
-    /// A worker that has reported for this long is steady again.
-    pub const STEADY_AFTER: Duration = Duration::from_secs(600);
+    pub const HISTORY_WINDOW: Duration = Duration::from_secs(3_600);
+    /// A worker that has reported for this long is stable again.
+    pub const STABLE_AFTER: Duration = Duration::from_secs(600);
 
-    /// Those that do not report.
-    pub fn lost(&self) -> impl Iterator<Item = &Worker> {
-        self.troubled.iter().filter(|worker| worker.lost)
+    /// Returns the workers that do not report.
+    pub fn lost_workers(&self) -> impl Iterator<Item = &WorkerNode> {
+        self.unhealthy.iter().filter(|worker| worker.lost)
     }
 
-    /// Those that are lost, or changed a short time ago.
-    pub fn unsteady(&self) -> impl Iterator<Item = &Worker> {
-        self.troubled.iter().filter(|worker| worker.lost || worker.changed_ago < Self::STEADY_AFTER)
+    /// Returns the workers that are lost, or changed state recently.
+    pub fn unstable_workers(&self) -> impl Iterator<Item = &WorkerNode> {
+        self.unhealthy.iter().filter(|worker| worker.lost || worker.changed_ago < Self::STABLE_AFTER)
     }
 }
 
 /// A worker that is lost, or was a short time ago.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Worker {
+pub struct WorkerNode {
     /// Its name in Kubernetes.
     pub name: String,
-    /// Its address.
     pub address: Option<String>,
     /// The version of its kubelet.
     pub version: Option<String>,
     /// Its lease is not renewed, or Kubernetes calls it NotReady.
     pub lost: bool,
-    /// How often it was lost or came back within [`Workers::REMEMBERED_FOR`].
-    pub changes: u64,
+    /// How often it was lost or came back within [`WorkerPool::HISTORY_WINDOW`].
+    pub transitions: u64,
     /// How long ago the last change was.
     pub changed_ago: Duration,
-    /// What its Talos said last; `None`: it was not asked yet, or did not answer.
+    /// The last report from its Talos; `None` if it was not probed yet, or did not respond.
     pub machine: Option<WorkerMachine>,
-    /// What its hypervisor says; `None`: there is none, or it does not know the worker.
+    /// What its hypervisor reports; `None` if there is none, or it does not know the worker.
     pub vm: Option<WorkerVm>,
 }
 
-/// What the Talos of a worker said.
+/// What a worker's Talos reported.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkerMachine {
     /// Its memory.
@@ -80,14 +80,12 @@ pub struct WorkerMachine {
 /// The virtual machine of a worker.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkerVm {
-    /// Its number.
     pub id: u64,
     /// The host that runs it.
     pub host: String,
-    /// Its state.
     pub state: VmState,
     /// Who stopped it; `None`: it is not stopped, or this is unknown.
-    pub stopped_by: Option<StoppedBy>,
-    /// The share of time, in percent, in which it waited for a processor; `None`: not reported, or the host is calm.
+    pub stopped_by: Option<VmStopInitiator>,
+    /// The share of time, in percent, in which it waited for a CPU; `None` if not reported, or the host is not busy.
     pub pressure_cpu_percent: Option<f64>,
 }

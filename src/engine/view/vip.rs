@@ -1,118 +1,123 @@
-//! Which node holds the VIP, and who answers there.
+//! Determines which node holds the VIP and which server responds there.
 
 use std::time::Duration;
 
-use super::{Look, View};
-use crate::observation::{Apiserver, Failure, Identity, NodeName, Path, ProbeKind, Target, TlsFault};
+use super::{ClusterView, ProbeLookup};
+use crate::observation::{
+    ApiserverStatus, MachineIdentity, NodeName, ProbeFailure, ProbeKind, ProbePath, ProbeTarget, TlsFault,
+};
 
 /// kube-vip's lease expires after 5 s, or after 15 s with the lease settings of Kubernetes. Then an API server that is
 /// ready takes the VIP.
-const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(20);
+const VIP_TAKEOVER_TIME: Duration = Duration::from_secs(20);
 
-/// The server that answers at the VIP, if defib does not recognise it as a working API server of the cluster.
+/// A server that responds at the VIP but is not a recognised, working API server of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VipStranger {
-    /// It is one of the cluster's nodes.
-    pub ours: bool,
-    /// Which server answers, and how, in a sentence.
-    pub is: String,
+pub struct UnexpectedVipServer {
+    pub is_cluster_node: bool,
+    /// One sentence stating which server responds, and how.
+    pub description: String,
 }
 
-impl<'a> View<'a> {
+impl<'a> ClusterView<'a> {
     /// The port of the control plane endpoint, if the endpoint is a load balancer. Then no node counts as its holder.
     #[must_use]
     pub fn load_balancer_port(&self) -> Option<u16> {
-        match self.world.latest(&Target::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
-            Path::LoadBalancer(port) => Some(port),
+        match self.store.latest(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip)?.path {
+            ProbePath::LoadBalancer(port) => Some(port),
             _ => None,
         }
     }
 
-    /// The node whose API server is to blame for a lost VIP, if any API server is. It is the last holder, once another
-    /// API server has been ready for so long that it would have taken the VIP over. With a single node, it is that
-    /// node. `None`: any node, or unknown.
+    /// Returns the node whose API server would be responsible for a lost VIP. That is the only node of a single-node
+    /// cluster, or else the last holder once another API server has been ready long enough to have taken over the VIP.
+    /// `None` if it could be any node, or is unknown.
     #[must_use]
-    pub fn vip_waits_for(&self) -> Option<&'a NodeName> {
+    pub fn node_blocking_vip(&self) -> Option<&'a NodeName> {
         if let [only] = self.nodes() {
             return Some(only);
         }
-        let long = |node: &&NodeName| {
-            let since = self.world.windows.ready_since(node);
-            since.is_some_and(|since| self.now.since(since) > TAKEN_OVER_WITHIN)
+        let ready_long_enough = |node: &&NodeName| {
+            let since = self.store.windows.ready_since(node);
+            since.is_some_and(|since| self.now.since(since) > VIP_TAKEOVER_TIME)
         };
-        self.nodes().iter().find(long).and(self.closed_vip_holder().or(self.world.windows.holder()))
+        self.nodes().iter().find(ready_long_enough).and(self.closed_vip_holder().or(self.store.windows.vip_holder()))
     }
 
-    /// The node that holds a VIP at which no API server answers, by the word of its machine. Without Talos: the only
-    /// node that refuses connections as the VIP does.
+    /// Returns the node that holds a VIP at which no API server responds, as reported by Talos. Without Talos, returns
+    /// the only node that refuses connections as the VIP does.
     pub(crate) fn closed_vip_holder(&self) -> Option<&'a NodeName> {
         if self.load_balancer_port().is_some() {
             return None;
         }
-        if self.settings.sources.contains(&ProbeKind::TalosIdentity) {
-            return self.vip_holder_by_machine();
+        if self.settings.enabled_probes.contains(&ProbeKind::TalosIdentity) {
+            return self.vip_holder_from_talos();
         }
-        let refused = |look: Look<'_>| look.failure() == Some(&Failure::Refused);
-        let vip = self.look(&Target::Vip(self.cluster.clone()), ProbeKind::Vip);
-        let mut alike = self.nodes().iter().filter(|node| refused(self.look_node(node, ProbeKind::Apiserver)));
-        alike.next().filter(|_| refused(vip) && alike.next().is_none())
+        let refused = |lookup: ProbeLookup<'_>| lookup.failure() == Some(&ProbeFailure::Refused);
+        let vip = self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
+        let mut refusing = self.nodes().iter().filter(|node| refused(self.lookup_node(node, ProbeKind::Apiserver)));
+        refusing.next().filter(|_| refused(vip) && refusing.next().is_none())
     }
 
-    /// The node that holds the VIP now: by its certificate, or by the word of its machine if no API server answers
-    /// there.
+    /// Returns the current VIP holder, identified by its certificate, or by Talos if no API server responds at the VIP.
     #[must_use]
     pub fn vip_holder(&self) -> Option<&'a NodeName> {
-        match self.look(&Target::Vip(self.cluster.clone()), ProbeKind::Vip).facts() {
-            Some(_) => self.world.windows.holder(),
-            None => self.vip_holder_by_machine().filter(|_| self.load_balancer_port().is_none()),
+        match self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip).facts() {
+            Some(_) => self.store.windows.vip_holder(),
+            None => self.vip_holder_from_talos().filter(|_| self.load_balancer_port().is_none()),
         }
     }
 
-    /// The one node whose machine says that it has the VIP. `None`: none says so, or several do while it moves.
+    /// Returns the only node that reports having the VIP. `None` if no node does, or several do during a move.
     #[must_use]
-    pub fn vip_holder_by_machine(&self) -> Option<&'a NodeName> {
-        let has = |node: &&NodeName| self.get::<Identity>(node).is_ok_and(|who| who.holds_vip == Some(true));
-        let mut holders = self.nodes().iter().filter(has);
+    pub fn vip_holder_from_talos(&self) -> Option<&'a NodeName> {
+        let holds_vip =
+            |node: &&NodeName| self.get::<MachineIdentity>(node).is_ok_and(|identity| identity.holds_vip == Some(true));
+        let mut holders = self.nodes().iter().filter(holds_vip);
         holders.next().filter(|_| holders.next().is_none())
     }
 
-    /// The server that answers at the VIP, if it is not a known API server of this cluster. `None`: it is one, or
-    /// nothing answers.
+    /// Returns the server that responds at the VIP if it is not a known API server of this cluster. `None` if it is
+    /// one, or if nothing responds.
     #[must_use]
-    pub fn vip_stranger(&self) -> Option<VipStranger> {
-        let look = self.look(&Target::Vip(self.cluster.clone()), ProbeKind::Vip);
-        let ours = |is: String| Some(VipStranger { ours: true, is });
-        let foreign = |is: String| Some(VipStranger { ours: false, is });
-        match look.failure() {
-            Some(failure @ (Failure::Refused | Failure::Reset)) if self.load_balancer_port().is_some() => {
-                ours(format!("the load balancer's host answers, but forwards nothing: {failure}"))
+    pub fn unexpected_vip_server(&self) -> Option<UnexpectedVipServer> {
+        let lookup = self.lookup(&ProbeTarget::Vip(self.cluster.clone()), ProbeKind::Vip);
+        let cluster_node = |description: String| Some(UnexpectedVipServer { is_cluster_node: true, description });
+        let foreign = |description: String| Some(UnexpectedVipServer { is_cluster_node: false, description });
+        match lookup.failure() {
+            Some(failure @ (ProbeFailure::Refused | ProbeFailure::Reset)) if self.load_balancer_port().is_some() => {
+                cluster_node(format!("the load balancer's host answers, but forwards nothing: {failure}"))
             }
-            Some(Failure::Refused) => {
-                let refuses =
-                    |node: &&NodeName| self.look_node(node, ProbeKind::Apiserver).failure() == Some(&Failure::Refused);
+            Some(ProbeFailure::Refused) => {
+                let refuses = |node: &&NodeName| {
+                    self.lookup_node(node, ProbeKind::Apiserver).failure() == Some(&ProbeFailure::Refused)
+                };
                 let mut refusing = self.nodes().iter().filter(refuses);
-                let holder = self.world.windows.holder().filter(|node| refuses(node));
+                let holder = self.store.windows.vip_holder().filter(|node| refuses(node));
                 let only = refusing.next().filter(|_| refusing.next().is_none());
                 match holder.or(only) {
-                    Some(node) => ours(format!("the VIP seems to be on {node}, whose API server does not run")),
+                    Some(node) => cluster_node(format!("the VIP seems to be on {node}, whose API server does not run")),
                     None => {
                         foreign("a machine answers at the VIP, but the API server's port is closed there".to_owned())
                     }
                 }
             }
-            Some(Failure::Reset) => foreign("a machine answers at the VIP, but closes every connection".to_owned()),
+            Some(ProbeFailure::Reset) => {
+                foreign("a machine answers at the VIP, but closes every connection".to_owned())
+            }
             // TLS checks the CA of a certificate before its names. So this certificate comes from the cluster's own CA.
-            Some(Failure::Tls { fault: TlsFault::WrongName, .. }) => ours(
+            Some(ProbeFailure::Tls { fault: TlsFault::WrongName, .. }) => cluster_node(
                 "the server at the VIP has a certificate of this cluster, but one that does not name this address"
                     .to_owned(),
             ),
-            Some(failure) if failure.is_unreadable() => {
-                let all_known = self.nodes().iter().all(|node| self.get::<Apiserver>(node).is_ok());
-                let who = if all_known { "is no API server of this cluster" } else { "may belong to another cluster" };
-                foreign(format!("the server at the VIP {who}: {failure}"))
+            Some(failure) if failure.is_inconclusive() => {
+                let all_known = self.nodes().iter().all(|node| self.get::<ApiserverStatus>(node).is_ok());
+                let verdict =
+                    if all_known { "is no API server of this cluster" } else { "may belong to another cluster" };
+                foreign(format!("the server at the VIP {verdict}: {failure}"))
             }
             Some(_) => None,
-            None if look.facts().is_some() && self.world.windows.holder_is_unknown(self.nodes()) => {
+            None if lookup.facts().is_some() && self.store.windows.is_vip_holder_unknown(self.nodes()) => {
                 foreign("the server at the VIP has a certificate of no API server of this cluster".to_owned())
             }
             None => None,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use defib_base::clock::BootTime;
-use defib_engine::action::{Action, VmDeed};
-use defib_engine::record::{IncidentState, RunEnd};
+use defib_engine::action::{Action, VmOperation};
+use defib_engine::record::{IncidentState, RunOutcome};
 
 use super::{Acted, Command, Incident, Run};
 use crate::row::Outcome;
@@ -27,7 +27,7 @@ impl Acted {
     /// The step gave the virtual machine priority on its host.
     #[must_use]
     pub fn prioritised(&self) -> bool {
-        self.action.starts_with(VmDeed::Prioritise.name()) && self.outcome() == Some(Outcome::Done)
+        self.action.starts_with(VmOperation::Prioritise.name()) && self.outcome() == Some(Outcome::Done)
     }
 
     /// The step's outcome; `None` if this program does not know the word.
@@ -40,8 +40,8 @@ impl Acted {
 impl Run {
     /// The run's result; `None` if this program does not know the word.
     #[must_use]
-    pub fn end(&self) -> Option<RunEnd> {
-        RunEnd::named(&self.state)
+    pub fn end(&self) -> Option<RunOutcome> {
+        RunOutcome::from_name(&self.state)
     }
 }
 

@@ -7,13 +7,13 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::action::ActionClass;
-use defib_engine::finding::{FindingKey, Subject};
-use defib_engine::harm::Harm;
-use defib_engine::ledger::{Ack, Kept, Reservation};
+use defib_engine::finding::{FindingKey, FindingSubject};
+use defib_engine::ledger::{PlaybookAck, Reservation, TimestampedRow};
 use defib_engine::observation::ClusterId;
-use defib_engine::pause::Pause;
-use defib_engine::record::Left;
-use defib_engine::saved::Saved;
+use defib_engine::pause::ClusterPause;
+use defib_engine::record::UnresolvedFindings;
+use defib_engine::regression::Regression;
+use defib_engine::saved::SavedState;
 
 use super::{Heir, Heirs};
 
@@ -23,16 +23,16 @@ pub(crate) fn number(id: &str) -> u64 {
 }
 
 /// Applies a row with heirs. `saved` may have reservations of later runs already; they stay as they are.
-pub fn inherit(saved: &mut Saved, row: &Heirs) {
-    let with_all = saved.paused_with_all.values().max_by(|one, other| by_end(one, other)).cloned();
+pub fn inherit(saved: &mut SavedState, row: &Heirs) {
+    let with_all = saved.global_pauses.values().max_by(|one, other| by_end(one, other)).cloned();
     if !row.heirs.is_empty() {
         let before = saved.clone();
         let ended: BTreeSet<&String> = row.heirs.iter().filter(|heir| heir.sure).map(|heir| &heir.from).collect();
         saved.reservations.retain(|one| !ended.contains(&one.cluster) || number(&one.run) > row.last_run);
-        saved.acks.retain(|one| !ended.contains(&one.what.cluster));
+        saved.acks.retain(|one| !ended.contains(&one.value.cluster));
         saved.pauses.retain(|cluster, _| !ended.contains(cluster));
         saved.harm.retain(|cluster, _| !ended.contains(cluster));
-        saved.left.retain(|cluster, _| !ended.contains(cluster));
+        saved.unresolved.retain(|cluster, _| !ended.contains(cluster));
         // A cluster's own runs keep their ids, and its own harm stays the one that is shown.
         let (own, others): (Vec<&Heir>, Vec<&Heir>) = row.heirs.iter().partition(|heir| heir.from == heir.to);
         for heir in own.into_iter().chain(others) {
@@ -42,7 +42,7 @@ pub fn inherit(saved: &mut Saved, row: &Heirs) {
     }
     continue_incidents(saved, row);
     for cluster in &row.left {
-        saved.paused_with_all.remove(cluster);
+        saved.global_pauses.remove(cluster);
     }
     // A cluster that was only renamed has its part in that pause, unless somebody resumed it.
     let renamed =
@@ -51,12 +51,12 @@ pub fn inherit(saved: &mut Saved, row: &Heirs) {
         row.joined.iter().filter(|to| !renamed(to)).filter_map(|cluster| Some((cluster, with_all.as_ref()?)))
     {
         longer(&mut saved.pauses, cluster, pause);
-        longer(&mut saved.paused_with_all, cluster, pause);
+        longer(&mut saved.global_pauses, cluster, pause);
     }
 }
 
 /// Open incidents stay open under a cluster's new name, and no number is used twice.
-fn continue_incidents(saved: &mut Saved, row: &Heirs) {
+fn continue_incidents(saved: &mut SavedState, row: &Heirs) {
     row.rename_keys(&mut saved.incidents);
     let before = saved.last_incident.clone();
     for (to, used) in row.renamed.iter().filter_map(|(from, to)| Some((to, before.get(from)?))) {
@@ -66,7 +66,7 @@ fn continue_incidents(saved: &mut Saved, row: &Heirs) {
 }
 
 /// The pause, the harm and the reservations.
-fn what_blocks(saved: &mut Saved, before: &Saved, heir: &Heir, last_run: u64) {
+fn what_blocks(saved: &mut SavedState, before: &SavedState, heir: &Heir, last_run: u64) {
     let Heir { from, to, .. } = heir;
     for cluster in [from, to] {
         let last = saved.last_run.entry(cluster.clone()).or_default();
@@ -75,12 +75,12 @@ fn what_blocks(saved: &mut Saved, before: &Saved, heir: &Heir, last_run: u64) {
     if let Some(pause) = before.pauses.get(from) {
         longer(&mut saved.pauses, to, pause);
     }
-    if let Some(pause) = before.paused_with_all.get(from) {
-        longer(&mut saved.paused_with_all, to, pause);
+    if let Some(pause) = before.global_pauses.get(from) {
+        longer(&mut saved.global_pauses, to, pause);
     }
     if let Some(harm) = before.harm.get(from) {
         let node = heir.names(&harm.node).first().unwrap_or(&harm.node).clone();
-        saved.harm.entry(to.clone()).or_insert_with(|| Harm { node, ..harm.clone() });
+        saved.harm.entry(to.clone()).or_insert_with(|| Regression { node, ..harm.clone() });
     }
     let has: Vec<&Reservation> = saved.reservations.iter().filter(|one| one.cluster == *to).collect();
     let mut inherited = Vec::new();
@@ -99,29 +99,33 @@ fn what_blocks(saved: &mut Saved, before: &Saved, heir: &Heir, last_run: u64) {
 }
 
 /// The acknowledgements, and the levels of escalations that have failed.
-fn what_allows(saved: &mut Saved, before: &Saved, heir: &Heir, row: &Heirs) {
+fn what_allows(saved: &mut SavedState, before: &SavedState, heir: &Heir, row: &Heirs) {
     let Heir { from, to, .. } = heir;
     let alone = heir.sure && row.heirs.iter().filter(|other| other.from == *from || other.to == *to).count() == 1;
     let certain = |was: &String| match heir.nodes.get(was).map(Vec::as_slice) {
         Some([is]) if alone && heir.nodes.values().flatten().filter(|name| *name == is).count() == 1 => Some(is),
         _ => None,
     };
-    for ack in before.acks.iter().filter(|ack| ack.what.cluster == *from) {
-        let Some(node) = certain(&ack.what.node) else { continue };
-        let what = Ack { cluster: to.clone(), node: node.clone(), playbook: ack.what.playbook.clone() };
-        saved.acks.push(Kept { what, ..*ack });
+    for ack in before.acks.iter().filter(|ack| ack.value.cluster == *from) {
+        let Some(node) = certain(&ack.value.node) else { continue };
+        let what = PlaybookAck { cluster: to.clone(), node: node.clone(), playbook: ack.value.playbook.clone() };
+        saved.acks.push(TimestampedRow { value: what, ..*ack });
     }
-    for left in before.left.get(from).into_iter().flatten() {
+    for left in before.unresolved.get(from).into_iter().flatten() {
         // A level that took the machine down and failed is a stop. A lower one only calls for the next level.
         let of_it = |one: &&Reservation| one.cluster == *from && one.playbook == left.playbook;
         let stops = before.reservations.iter().filter(of_it).any(|one| one.class >= ActionClass::Disruptive);
         for node in heir.names(&left.node).iter().filter(|_| stops || certain(&left.node).is_some()) {
             let about = |key: &FindingKey| match key.subject {
-                Subject::Cluster => key.clone(),
-                Subject::Node(_) => FindingKey { rule: key.rule, subject: Subject::Node(node.clone()) },
+                FindingSubject::Cluster => key.clone(),
+                FindingSubject::Node(_) => FindingKey { rule: key.rule, subject: FindingSubject::Node(node.clone()) },
             };
             let (playbook, findings) = (left.playbook.clone(), left.findings.iter().map(about).collect());
-            saved.left.entry(to.clone()).or_default().push(Left { playbook, node: node.clone(), findings });
+            saved.unresolved.entry(to.clone()).or_default().push(UnresolvedFindings {
+                playbook,
+                node: node.clone(),
+                findings,
+            });
         }
     }
 }
@@ -134,17 +138,23 @@ impl Heir {
 }
 
 /// Pauses the cluster, unless its own pause ends later.
-fn longer(pauses: &mut BTreeMap<ClusterId, Kept<Pause>>, cluster: &ClusterId, pause: &Kept<Pause>) {
+fn longer(
+    pauses: &mut BTreeMap<ClusterId, TimestampedRow<ClusterPause>>,
+    cluster: &ClusterId,
+    pause: &TimestampedRow<ClusterPause>,
+) {
     if pauses.get(cluster).is_none_or(|own| by_end(own, pause).is_lt()) {
         pauses.insert(cluster.clone(), pause.clone());
     }
 }
 
 /// Which pause ends first: by the clock that nobody can set, if both have an age.
-fn by_end(one: &Kept<Pause>, other: &Kept<Pause>) -> Ordering {
-    let left = |pause: &Kept<Pause>| Some(pause.what.until?.since(pause.what.since).saturating_sub(pause.age?));
+fn by_end(one: &TimestampedRow<ClusterPause>, other: &TimestampedRow<ClusterPause>) -> Ordering {
+    let left = |pause: &TimestampedRow<ClusterPause>| {
+        Some(pause.value.until?.since(pause.value.since).saturating_sub(pause.age?))
+    };
     match (left(one), left(other)) {
         (Some(one), Some(other)) => one.cmp(&other),
-        _ => one.what.until.cmp(&other.what.until),
+        _ => one.value.until.cmp(&other.value.until),
     }
 }

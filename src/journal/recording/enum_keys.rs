@@ -1,45 +1,46 @@
 //! The keys under which a recording stores the variants of the engine's enums. A released key never changes.
 
 use defib_engine::action::{ActionClass, RestartableService};
-use defib_engine::command::Ask;
-use defib_engine::event::Event;
-use defib_engine::harm::Loss;
+use defib_engine::command::OperatorAction;
+use defib_engine::event::EngineEvent;
 use defib_engine::observation::{
-    Cause, DefibPlace, Facts, Failure, Hindrance, Obeys, Path, ProbeKind, RanOut, Replaced, Seen, Served, Stage,
-    Stalled, Target, TlsFault, VmState, Why,
+    DefibLocation, ExitCause, MachineReplacement, OomScope, PodStartProblem, ProbeData, ProbeFailure, ProbeKind,
+    ProbeOutcome, ProbePath, ProbeTarget, StallKind, TimeoutStage, TlsFault, TlsServer, UnknownCause, VmPermissions,
+    VmState,
 };
 use defib_engine::pause::PauseKind;
-use defib_engine::record::Outcome;
-use defib_engine::settings::{Mode, VipProvider};
+use defib_engine::record::StepOutcome;
+use defib_engine::regression::RegressionKind;
+use defib_engine::settings::{OperatingMode, VipProvider};
 use serde_json::Value;
 
 use super::shape::{Misshapen, Shape, field, tag, tagged, variants};
 
 variants! {
-    Target {
+    ProbeTarget {
         Node(cluster: "cluster", node: "node"): "Node",
         Vip(cluster: "cluster"): "Vip",
-        Own(cluster: "cluster"): "Own",
-        Canary(address: "address"): "Canary",
+        Local(cluster: "cluster"): "Own",
+        NetworkCheck(address: "address"): "Canary",
     }
-    Path {
+    ProbePath {
         Direct: "Direct",
         Vip: "Vip",
         LoadBalancer(port: "port"): "LoadBalancer",
         Talos: "Talos",
         Hypervisor: "Hypervisor",
-        Own: "Own",
-        Outside: "Outside",
+        Local: "Own",
+        External: "Outside",
         Watch: "Watch",
     }
-    Seen {
+    ProbeOutcome {
         Healthy(facts: "facts"): "Healthy",
         Unhealthy(failure: "failure"): "Unhealthy",
         Unknown(why: "why"): "Unknown",
     }
-    Why {
+    UnknownCause {
         Unauthorized(detail: "detail"): "Unauthorized",
-        OwnSide(detail: "detail"): "OwnSide",
+        LocalError(detail: "detail"): "OwnSide",
         NoCredential: "NoCredential",
         Unreadable(detail: "detail"): "Unreadable",
     }
@@ -73,8 +74,8 @@ variants! {
         Workers: "Workers",
         EtcdWorkloads: "EtcdWorkloads",
     }
-    Stage { Connect: "Connect", Handshake: "Handshake", Response: "Response" }
-    Failure {
+    TimeoutStage { Connect: "Connect", Handshake: "Handshake", Response: "Response" }
+    ProbeFailure {
         Refused: "Refused",
         Reset: "Reset",
         Unreachable: "Unreachable",
@@ -82,7 +83,7 @@ variants! {
         Tls { fault: "fault", detail: "detail" }: "Tls",
         Status { code: "code", detail: "detail" }: "Status",
         TooLarge: "TooLarge",
-        Garbage(detail: "detail"): "Garbage",
+        Malformed(detail: "detail"): "Garbage",
         Protocol(detail: "detail"): "Protocol",
     }
     // Older programs wrote only a text.
@@ -94,13 +95,13 @@ variants! {
         Alert(code: "code"): "Alert",
         Other: "Other",
     }
-    Facts {
+    ProbeData {
         TalosServices(facts: "facts"): "TalosServices",
         TalosContainers(facts: "facts"): "TalosContainers",
         TalosKubeletLog(facts: "facts"): "TalosKubeletLog",
         TalosDmesg(facts: "facts"): "TalosDmesg",
         EtcdStatus(facts: "facts"): "EtcdStatus",
-        EtcdRead { took: "took" }: "EtcdRead",
+        EtcdRead { latency: "took" }: "EtcdRead",
         EtcdMembers(facts: "facts"): "EtcdMembers",
         EtcdMetrics(facts: "facts"): "EtcdMetrics",
         TalosMachine(facts: "facts"): "TalosMachine",
@@ -136,31 +137,31 @@ variants! {
         Unlisted: "Unlisted",
         Unknown(word: "word"): "Unknown",
     }
-    Obeys {
-        Yes: "Yes",
+    VmPermissions {
+        Full: "Yes",
         NoToken: "NoToken",
-        Refuses(said: "said"): "Refuses",
-        OnlyPower: "OnlyPower",
+        Denied(said: "said"): "Refuses",
+        PowerOnly: "OnlyPower",
     }
-    DefibPlace {
+    DefibLocation {
         Host: "Host",
         Vm { id: "id", name: "name" }: "Vm",
         Container { id: "id", name: "name" }: "Container",
     }
-    Replaced {
+    MachineReplacement {
         Deleted: "Deleted",
         Deleting: "Deleting",
         Marked: "Marked",
         Updating: "Updating",
         Outdated: "Outdated",
     }
-    Served {
+    TlsServer {
         Apiserver: "Apiserver",
         Etcd: "Etcd",
         EtcdPeers: "EtcdPeers",
         Talos: "Talos",
     }
-    Cause {
+    ExitCause {
         Etcd: "Etcd",
         Certificate: "Certificate",
         Encryption: "Encryption",
@@ -168,19 +169,19 @@ variants! {
         Setting: "Setting",
         Port: "Port",
         Other: "Other",
-        Unsaid: "Unsaid",
+        NoErrorLogged: "Unsaid",
         Killed: "Killed",
     }
-    RanOut { Machine: "Machine", Cgroup: "Cgroup", Pod: "Pod" }
-    Stalled {
+    OomScope { Machine: "Machine", Cgroup: "Cgroup", Pod: "Pod" }
+    StallKind {
         Task: "Task",
-        Processor: "Processor",
+        Cpu: "Processor",
         ClockSource: "ClockSource",
         NetworkCard: "NetworkCard",
         Conntrack: "Conntrack",
         StaticPods: "StaticPods",
     }
-    Hindrance {
+    PodStartProblem {
         Image: "Image",
         Pulling: "Pulling",
         Sandbox: "Sandbox",
@@ -188,23 +189,23 @@ variants! {
         Start: "Start",
         Admission: "Admission",
     }
-    Event {
+    EngineEvent {
         Observed(observation: "observation"): "Observed",
-        Stored { cluster: "cluster", batch: "batch", result: "result" }: "Stored",
-        Ended { cluster: "cluster", step: "step", outcome: "outcome" }: "Ended",
-        Suspected { target: "target", kind: "kind" }: "Suspected",
-        Observer(health: "health"): "Observer",
-        Asked(command: "command"): "Asked",
+        BatchStored { cluster: "cluster", batch: "batch", result: "result" }: "Stored",
+        StepEnded { cluster: "cluster", step: "step", outcome: "outcome" }: "Ended",
+        ConnectionLost { target: "target", kind: "kind" }: "Suspected",
+        ObserverHealth(health: "health"): "Observer",
+        CommandReceived(command: "command"): "Asked",
     }
-    Outcome {
+    StepOutcome {
         Done(text: "text"): "Done",
         Failed(text: "text"): "Failed",
         Refused(text: "text"): "Refused",
         Unknown(text: "text"): "Unknown",
         Withdrawn(text: "text"): "Withdrawn",
     }
-    Loss { Voters { before: "before", left: "left" }: "Voters", Service: "Service" }
-    Ask {
+    RegressionKind { Voters { before: "before", remaining: "left" }: "Voters", ApiAvailability: "Service" }
+    OperatorAction {
         Pause { cluster: "cluster", reason: "reason", for_: "for_" }: "Pause",
         Resume { cluster: "cluster" }: "Resume",
         Ack { cluster: "cluster", playbook: "playbook", node: "node" }: "Ack",
@@ -212,7 +213,7 @@ variants! {
         Recover(recover: "recover"): "Recover",
         Approve { cluster: "cluster", run: "run" }: "Approve",
     }
-    Mode { Observe: "Observe", Ask: "Ask", Act: "Act" }
+    OperatingMode { Observe: "Observe", Ask: "Ask", Act: "Act" }
     VipProvider {
         Talos: "Talos",
         KubeVip: "KubeVip",

@@ -28,11 +28,11 @@ mod tests;
 
 use std::path::PathBuf;
 
-use defib_engine::event::Event;
-use defib_engine::limit::Disruptive;
-use defib_engine::saved::Saved;
-use defib_engine::settings::{ClusterSettings, Mode};
-use defib_engine::time::Now;
+use defib_engine::event::EngineEvent;
+use defib_engine::limit::DisruptionLimits;
+use defib_engine::saved::SavedState;
+use defib_engine::settings::{ClusterSettings, OperatingMode};
+use defib_engine::time::ClockReading;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use thiserror::Error;
@@ -106,13 +106,13 @@ pub struct Header {
     /// The incident that started the recording.
     pub incident: String,
     /// When the incident opened.
-    pub opened: Now,
+    pub opened: ClockReading,
     /// The time of the first turn.
-    pub begins: Now,
+    pub begins: ClockReading,
     /// The program started at that time, too, so nothing is missing before it.
     pub from_start: bool,
     /// The mode: whether defib may act.
-    pub mode: Mode,
+    pub mode: OperatingMode,
     /// The cluster's settings.
     pub settings: Cluster,
     /// The network check addresses.
@@ -129,12 +129,12 @@ pub struct Cluster {
     /// The cluster's own settings.
     pub own: ClusterSettings,
     /// How often disruptive actions may run, for all clusters together.
-    pub disruptive: Disruptive,
+    pub disruptive: DisruptionLimits,
 }
 
-/// [`Saved`], with a comparison.
+/// [`SavedState`], with a comparison.
 #[derive(Clone, Debug, Default)]
-pub struct Memory(pub Saved);
+pub struct Memory(pub SavedState);
 
 impl PartialEq for Cluster {
     fn eq(&self, other: &Cluster) -> bool {
@@ -152,16 +152,16 @@ impl PartialEq for Memory {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Turn {
     /// The monotonic and the wall-clock time.
-    pub now: Now,
+    pub now: ClockReading,
     /// The events, in order.
-    pub events: Vec<Event>,
+    pub events: Vec<EngineEvent>,
 }
 
 /// A batch that the engine wrote in the turn before.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wrote {
     /// The monotonic and the wall-clock time.
-    pub now: Now,
+    pub now: ClockReading,
     /// The batch's number, which the journal's answer repeats.
     pub batch: u64,
     /// Its records, as the journal stores them.

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use defib_engine::command::Ask;
-use defib_engine::event::Event;
-use defib_engine::fleet::Settings;
+use defib_engine::command::OperatorAction;
+use defib_engine::event::EngineEvent;
+use defib_engine::fleet::FleetSettings;
 use defib_engine::observation::ClusterId;
-use defib_engine::record::{Batch, IncidentState, Record};
-use defib_engine::saved::Saved;
-use defib_engine::time::{Now, UnixMs};
+use defib_engine::record::{IncidentState, JournalBatch, JournalRecord};
+use defib_engine::saved::SavedState;
+use defib_engine::time::{ClockReading, UnixMs};
 use serde_json::Value;
 
 use super::shape::Shape;
@@ -36,14 +36,14 @@ const LONGEST: Duration = Duration::from_secs(6 * 3600);
 /// The flight recorder of every cluster.
 #[derive(Debug)]
 pub struct Recorder {
-    settings: Settings,
+    settings: FleetSettings,
     /// The clusters are a model.
     model: bool,
     keeper: Keeper,
     /// The memory for each cluster.
     bytes_each: usize,
     /// When the current turn began.
-    now: Now,
+    now: ClockReading,
     rings: BTreeMap<ClusterId, Ring>,
 }
 
@@ -51,9 +51,9 @@ pub struct Recorder {
 #[derive(Debug)]
 struct Ring {
     /// The engine's memory right before the first remembered line.
-    saved: Saved,
+    saved: SavedState,
     /// The time of that memory.
-    begins: Now,
+    begins: ClockReading,
     /// No line was dropped since the program began.
     from_start: bool,
     lines: VecDeque<Kept>,
@@ -70,25 +70,31 @@ struct Ring {
 /// A remembered line.
 #[derive(Debug)]
 struct Kept {
-    now: Now,
+    now: ClockReading,
     bytes: Vec<u8>,
     /// The batch of the line, if it has one. It is needed to update `saved` when the line is dropped.
-    batch: Option<Box<Batch>>,
+    batch: Option<Box<JournalBatch>>,
 }
 
 /// A recording that is being written.
 #[derive(Debug)]
 struct Open {
-    since: Now,
+    since: ClockReading,
     /// When the last incident closed.
-    quiet_since: Option<Now>,
+    quiet_since: Option<ClockReading>,
     bytes: u64,
 }
 
 impl Recorder {
     /// Starts with the same memory as the engine.
     #[must_use]
-    pub fn new(settings: &Settings, saved: &Saved, now: Now, model: bool, keeper: Keeper) -> Recorder {
+    pub fn new(
+        settings: &FleetSettings,
+        saved: &SavedState,
+        now: ClockReading,
+        model: bool,
+        keeper: Keeper,
+    ) -> Recorder {
         let rings = settings.clusters.keys().map(|id| (id.clone(), Ring::new(id, saved, now))).collect();
         Recorder { settings: settings.clone(), model, keeper, bytes_each: bytes_each(settings), now, rings }
     }
@@ -96,7 +102,12 @@ impl Recorder {
     /// Applies other settings. A recording has only one set of settings. So current recordings end, and all remembered
     /// lines are dropped. The next recording starts with the engine's current memory. For new clusters and for the
     /// `heirs`, that is `saved`, as of `then`.
-    pub fn settle(&mut self, settings: &Settings, (saved, then): (&Saved, Now), heirs: &BTreeSet<ClusterId>) {
+    pub fn settle(
+        &mut self,
+        settings: &FleetSettings,
+        (saved, then): (&SavedState, ClockReading),
+        heirs: &BTreeSet<ClusterId>,
+    ) {
         for (id, ring) in &mut self.rings {
             if ring.file.take().is_some() {
                 self.keeper.more(id, ring.last_line("the configuration was changed"));
@@ -119,21 +130,27 @@ impl Recorder {
     /// Starts a recorder in a folder beside the journal. If that fails, there are no recordings, and everything else
     /// works.
     #[must_use]
-    pub fn beside(journal: &Path, settings: &Settings, saved: &Saved, now: Now, model: bool) -> Option<Recorder> {
+    pub fn beside(
+        journal: &Path,
+        settings: &FleetSettings,
+        saved: &SavedState,
+        now: ClockReading,
+        model: bool,
+    ) -> Option<Recorder> {
         let keeper = Keeper::start(&journal.join(FOLDER));
         let keeper = keeper.inspect_err(|error| tracing::warn!(%error, "no flight recorder")).ok()?;
         Some(Recorder::new(settings, saved, now, model, keeper))
     }
 
     /// Records an event before it goes into the engine.
-    pub fn takes(&mut self, event: &Event) {
+    pub fn takes(&mut self, event: &EngineEvent) {
         let cluster = match event {
-            Event::Asked(command) if matches!(command.ask, Ask::Preview(_)) => return,
-            Event::Observed(seen) => seen.target.cluster(),
-            Event::Suspected { target, .. } => target.cluster(),
-            Event::Stored { cluster, .. } | Event::Ended { cluster, .. } => Some(cluster),
-            Event::Asked(command) => command.ask.cluster(),
-            Event::Observer(_) => None,
+            EngineEvent::CommandReceived(command) if matches!(command.kind, OperatorAction::Preview(_)) => return,
+            EngineEvent::Observed(seen) => seen.target.cluster(),
+            EngineEvent::ConnectionLost { target, .. } => target.cluster(),
+            EngineEvent::BatchStored { cluster, .. } | EngineEvent::StepEnded { cluster, .. } => Some(cluster),
+            EngineEvent::CommandReceived(command) => command.kind.cluster(),
+            EngineEvent::ObserverHealth(_) => None,
         };
         let value = event.put();
         match cluster {
@@ -147,7 +164,7 @@ impl Recorder {
     }
 
     /// Ends the list of this turn's events. The engine judges these clusters next.
-    pub fn turns<'a>(&mut self, now: Now, mut due: impl Iterator<Item = &'a ClusterId>) {
+    pub fn turns<'a>(&mut self, now: ClockReading, mut due: impl Iterator<Item = &'a ClusterId>) {
         self.now = now;
         let mut next = due.next();
         for (id, ring) in &mut self.rings {
@@ -167,7 +184,7 @@ impl Recorder {
     }
 
     /// Records a batch that the engine wrote in this turn.
-    pub fn wrote(&mut self, batch: &Batch) {
+    pub fn wrote(&mut self, batch: &JournalBatch) {
         let now = self.now;
         let Some(ring) = self.rings.get_mut(&batch.cluster) else { return };
         let rows = records::rows(batch, None);
@@ -190,7 +207,7 @@ impl Recorder {
         let kept = Kept { now, bytes: ring.next_line(line.put()), batch: Some(Box::new(batch.clone())) };
         ring.line(&batch.cluster, (&self.keeper, self.bytes_each), kept);
         for record in &batch.records {
-            let Record::Incident { incident, state, .. } = record else { continue };
+            let JournalRecord::Incident { incident, state, .. } = record else { continue };
             if *state == IncidentState::Closed {
                 ring.incidents.remove(incident);
                 continue;
@@ -204,7 +221,7 @@ impl Recorder {
 }
 
 impl Ring {
-    fn new(id: &ClusterId, saved: &Saved, now: Now) -> Ring {
+    fn new(id: &ClusterId, saved: &SavedState, now: ClockReading) -> Ring {
         Ring {
             saved: of_one(saved, id),
             begins: now,
@@ -267,7 +284,14 @@ impl Ring {
     }
 
     /// Starts a recording for a new incident, with all remembered lines.
-    fn keep(&mut self, id: &str, incident: &str, now: Now, (settings, model): (&Settings, bool), keeper: &Keeper) {
+    fn keep(
+        &mut self,
+        id: &str,
+        incident: &str,
+        now: ClockReading,
+        (settings, model): (&FleetSettings, bool),
+        keeper: &Keeper,
+    ) {
         let header = Header {
             program: env!("CARGO_PKG_VERSION").to_owned(),
             model,
@@ -279,10 +303,10 @@ impl Ring {
             mode: settings.mode,
             settings: Cluster {
                 own: settings.clusters.get(id).cloned().unwrap_or_default(),
-                disruptive: settings.disruptive,
+                disruptive: settings.disruption_limits,
             },
-            canaries: settings.canaries.clone(),
-            playbooks: settings.playbooks.iter().map(|one| (one.name.clone(), one.text.clone())).collect(),
+            canaries: settings.network_checks.clone(),
+            playbooks: settings.playbooks.iter().map(|one| (one.name.clone(), one.source.clone())).collect(),
             saved: Memory(self.saved.clone()),
         };
         let mut bytes = numbered(Line::Header(Box::new(header)).put(), self.number - self.lines.len() as u64);
@@ -296,7 +320,7 @@ impl Ring {
     }
 
     /// Ends the recording if the cluster has been quiet for long enough, or if the recording is too long.
-    fn rest(&mut self, id: &str, now: Now, keeper: &Keeper) {
+    fn rest(&mut self, id: &str, now: ClockReading, keeper: &Keeper) {
         let Some(file) = &mut self.file else { return };
         file.quiet_since = if self.incidents.is_empty() { file.quiet_since.or(Some(now)) } else { None };
         let quiet = file.quiet_since.is_some_and(|since| now.mono.since(since.mono) >= QUIET);
@@ -326,25 +350,25 @@ impl Drop for Recorder {
 }
 
 /// The memory for one cluster.
-fn bytes_each(settings: &Settings) -> usize {
+fn bytes_each(settings: &FleetSettings) -> usize {
     (BYTES_MAX / settings.clusters.len().max(1)).min(BYTES_OF_ONE)
 }
 
 /// The part of an earlier process's memory that is about one cluster.
-fn of_one(saved: &Saved, id: &ClusterId) -> Saved {
+fn of_one(saved: &SavedState, id: &ClusterId) -> SavedState {
     fn mine<T: Clone>(map: &BTreeMap<ClusterId, T>, id: &ClusterId) -> BTreeMap<ClusterId, T> {
         map.get(id).map(|one| (id.clone(), one.clone())).into_iter().collect()
     }
-    Saved {
+    SavedState {
         reservations: saved.reservations.iter().filter(|one| one.cluster == *id).cloned().collect(),
         last_incident: mine(&saved.last_incident, id),
         last_run: mine(&saved.last_run, id),
         routes: mine(&saved.routes, id),
         pauses: mine(&saved.pauses, id),
-        paused_with_all: mine(&saved.paused_with_all, id),
-        acks: saved.acks.iter().filter(|one| one.what.cluster == *id).cloned().collect(),
+        global_pauses: mine(&saved.global_pauses, id),
+        acks: saved.acks.iter().filter(|one| one.value.cluster == *id).cloned().collect(),
         incidents: mine(&saved.incidents, id),
-        left: mine(&saved.left, id),
+        unresolved: mine(&saved.unresolved, id),
         harm: mine(&saved.harm, id),
     }
 }
@@ -370,7 +394,7 @@ fn safe(text: &str) -> String {
 }
 
 /// `prod-I-7-20260217T000530Z`.
-fn name(cluster: &str, incident: &str, now: Now) -> String {
+fn name(cluster: &str, incident: &str, now: ClockReading) -> String {
     let at: String =
         defib_base::wall_clock::format_date_time(now.wall.0).chars().filter(|one| !"-:".contains(*one)).collect();
     format!("{}-{}-{at}", safe(cluster), safe(incident))

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use defib_engine::time::{Now, Tick, UnixMs};
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use serde_json::{Map, Value};
 
 /// An error in a value, and its place.
@@ -221,13 +221,13 @@ impl Shape for Duration {
     }
 }
 
-impl Shape for Tick {
+impl Shape for MonotonicTime {
     fn put(&self) -> Value {
         self.0.put()
     }
 
     fn take(value: &Value) -> Result<Self, Misshapen> {
-        u64::take(value).map(Tick)
+        u64::take(value).map(MonotonicTime)
     }
 }
 
@@ -242,7 +242,7 @@ impl Shape for UnixMs {
 }
 
 fields! {
-    Now { mono: "mono", wall: "wall" }
+    ClockReading { mono: "mono", wall: "wall" }
 }
 
 impl<T: Shape> Shape for Option<T> {

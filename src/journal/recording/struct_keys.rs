@@ -1,21 +1,22 @@
 //! The keys under which a recording stores the fields of the engine's structs. A released key never changes.
 
-use defib_engine::command::{Command, Recover};
+use defib_engine::command::{OperatorCommand, RecoveryRequest};
 use defib_engine::event::ObserverHealth;
-use defib_engine::harm::Harm;
-use defib_engine::ledger::{Ack, Reservation, Unheard};
-use defib_engine::maintenance::Maintenance;
+use defib_engine::ledger::{PlaybookAck, Reservation, UnconfirmedRestart};
+use defib_engine::maintenance::MaintenanceWindow;
 use defib_engine::observation::{
-    Apiserver, BackOff, BegunTask, ClusterApi, Container, CpuTimes, Credential, Disk, DiskError, Ending, EtcdMember,
-    EtcdMembers, EtcdMetrics, EtcdStatus, Filesystem, GuestUse, Histogram, HostTask, HypervisorHost, Identity,
-    KernelLog, KubeletLog, Leaders, Logs, MemoryUser, NodeLeases, Obeys, Observation, OomKill, OomReport, PodTrouble,
-    SafetyNets, ServerCertificate, Service, Snapshot, Snapshots, Stall, TalosMachine, TalosServices, Vip,
-    VirtualMachine, Worker, WorkerMachine, WorkerVm, Workers, Workloads,
+    ApiserverStatus, ClusterApiState, ContainerExit, CpuTimes, CrashLoopBackOff, CredentialInfo, DiskError, DiskStats,
+    EtcdMember, EtcdMembers, EtcdMetrics, EtcdStatus, FilesystemUsage, GuestUsage, HistogramSample, HostTask,
+    HypervisorHost, KernelLog, KernelStall, KubeletLog, LeaderLeases, MachineIdentity, MemoryConsumer, NewWorkloads,
+    NodeLeases, Observation, OomKill, OomReport, PodContainer, PodStartFailure, ServerCertificate, ShippedLogs,
+    SnapshotInfo, SnapshotStatus, StartedHostTask, SubsystemHealth, TalosMachine, TalosService, TalosServices,
+    VipStatus, VirtualMachine, VmPermissions, WorkerMachine, WorkerNode, WorkerPool, WorkerVm,
 };
-use defib_engine::pause::Pause;
-use defib_engine::record::Left;
-use defib_engine::route::Route;
-use defib_engine::saved::{OpenIncident, Saved};
+use defib_engine::pause::ClusterPause;
+use defib_engine::record::UnresolvedFindings;
+use defib_engine::regression::Regression;
+use defib_engine::route::ApiRoute;
+use defib_engine::saved::{OpenIncident, SavedState};
 use defib_engine::settings::ClusterSettings;
 use serde_json::{Map, Value};
 
@@ -26,50 +27,50 @@ fields! {
         target: "target",
         path: "path",
         kind: "kind",
-        sent: "sent",
-        at: "at",
-        seen: "seen",
+        sent_at: "sent",
+        finished_at: "at",
+        outcome: "seen",
     }
     TalosServices { version: "version", services: "services" }
-    Service {
+    TalosService {
         id: "id",
         state: "state",
         healthy: "healthy",
         ran_at: "ran_at",
-        said: "said" or String::new(),
+        last_event: "said" or String::new(),
         was_healthy: "was_healthy" or false,
     }
-    Container {
+    PodContainer {
         name: "name",
         pod: "pod",
         pod_uid: "pod_uid",
         id: "id",
         running: "running",
     }
-    KubeletLog { back_off: "back_off", trouble: "trouble", ended: "ended" }
-    Ending { cause: "cause", said: "said", ago: "ago" }
+    KubeletLog { back_off: "back_off", pod_failure: "trouble", last_exit: "ended" }
+    ContainerExit { cause: "cause", log_line: "said", age: "ago" }
     KernelLog {
         oom_kills: "oom_kills",
         disk_errors: "disk_errors",
         stalls: "stalls",
-        configured: "configured",
+        configured_at: "configured",
     }
-    Stall { what: "what", line: "line", ago: "ago" }
-    PodTrouble { what: "what", said: "said", ago: "ago" }
-    OomKill { process: "process", rss_bytes: "rss_bytes", ago: "ago", report: "report" }
+    KernelStall { kind: "what", line: "line", age: "ago" }
+    PodStartFailure { kind: "what", message: "said", age: "ago" }
+    OomKill { process: "process", rss_bytes: "rss_bytes", age: "ago", report: "report" }
     OomReport {
-        ran_out: "ran_out",
+        scope: "ran_out",
         limit_bytes: "limit_bytes",
         used_bytes: "used_bytes",
-        users: "users",
-        first: "first",
+        top_consumers: "users",
+        kill_order: "first",
     }
-    MemoryUser { name: "name", bytes: "bytes", score_adj: "score_adj" }
-    DiskError { device: "device", line: "line", ago: "ago", lasts: "lasts" }
-    BackOff {
+    MemoryConsumer { name: "name", bytes: "bytes", score_adj: "score_adj" }
+    DiskError { device: "device", line: "line", age: "ago", persistent: "lasts" }
+    CrashLoopBackOff {
         length: "length",
-        first_said_ago: "first_said_ago",
-        last_said_ago: "last_said_ago",
+        first_logged_ago: "first_said_ago",
+        last_logged_ago: "last_said_ago",
     }
     EtcdStatus {
         cluster_id: "cluster_id",
@@ -84,26 +85,26 @@ fields! {
         errors: "errors",
         version: "version",
     }
-    EtcdMembers { cluster_id: "cluster_id", members: "members", asked_at: "asked_at" }
+    EtcdMembers { cluster_id: "cluster_id", members: "members", probed_address: "asked_at" }
     NodeLeases {
-        moved: "moved",
+        active: "moved",
         stopped: "stopped",
-        still_for: "still_for",
+        stopped_for: "still_for",
         names: "names",
     }
-    Workers {
-        all: "all",
+    WorkerPool {
+        total: "all",
         lost: "lost",
-        troubled: "troubled",
-        well_versions: "well_versions",
+        unhealthy: "troubled",
+        healthy_versions: "well_versions",
         control_plane_ready: "control_plane_ready" or Default::default(),
     }
-    Worker {
+    WorkerNode {
         name: "name",
         address: "address",
         version: "version",
         lost: "lost",
-        changes: "changes",
+        transitions: "changes",
         changed_ago: "changed_ago",
         machine: "machine",
         vm: "vm",
@@ -122,7 +123,7 @@ fields! {
         stopped_by: "stopped_by",
         pressure_cpu_percent: "pressure_cpu_percent",
     }
-    Leaders { scheduler: "scheduler", controller_manager: "controller_manager" }
+    LeaderLeases { scheduler: "scheduler", controller_manager: "controller_manager" }
     EtcdMember {
         id: "id",
         name: "name",
@@ -148,7 +149,7 @@ fields! {
         process_start_s: "process_start_s",
         resident_bytes: "resident_bytes",
     }
-    Histogram { buckets: "buckets", sum: "sum", count: "count" }
+    HistogramSample { buckets: "buckets", sum: "sum", count: "count" }
     TalosMachine {
         memory_total_bytes: "memory_total_bytes",
         memory_available_bytes: "memory_available_bytes",
@@ -169,22 +170,22 @@ fields! {
         name: "name",
         cpu_percent: "cpu_percent",
         cpus: "cpus",
-        cpus_promised: "cpus_promised",
+        cpus_allocated: "cpus_promised",
         memory_total_bytes: "memory_total_bytes",
         memory_used_bytes: "memory_used_bytes",
-        memory_promised_bytes: "memory_promised_bytes",
+        memory_allocated_bytes: "memory_promised_bytes",
         swap_used_bytes: "swap_used_bytes",
         memory_shared_bytes: "memory_shared_bytes",
         guests: "guests",
         tasks: "tasks",
-        defib: "defib",
-        obeys: "obeys" or Obeys::Yes,
+        defib_location: "defib",
+        permissions: "obeys" or VmPermissions::Full,
         no_quorum: "no_quorum" or false,
-        scanned_pool: "scanned_pool",
-        others: "others" or Vec::new(),
-        begun: "begun" or Vec::new(),
+        scrubbing_pool: "scanned_pool",
+        other_hosts: "others" or Vec::new(),
+        recent_tasks: "begun" or Vec::new(),
     }
-    GuestUse {
+    GuestUsage {
         id: "id",
         name: "name",
         cpus_used: "cpus_used",
@@ -197,21 +198,21 @@ fields! {
         id: "id" or 0,
         host: "host",
         state: "state",
-        answers: "answers",
+        qmp_responds: "answers",
         stopped_by: "stopped_by",
         starts_with_host: "starts_with_host",
         lock: "lock",
         task: "task",
-        ha: "ha",
+        ha_state: "ha",
         cpu_units: "cpu_units",
         cpu_units_default: "cpu_units_default",
-        cpu_units_beside: "cpu_units_beside",
+        neighbour_cpu_units: "cpu_units_beside",
         cpu_limit: "cpu_limit",
         cpu_percent: "cpu_percent",
         pressure_cpu_percent: "pressure_cpu_percent",
         memory_bytes: "memory_bytes",
         memory_reclaimed_bytes: "memory_reclaimed_bytes",
-        memory_least_bytes: "memory_least_bytes",
+        balloon_min_bytes: "memory_least_bytes",
         unverified: "unverified" or false,
         uuid: "uuid",
     }
@@ -225,27 +226,27 @@ fields! {
         softirq_s: "softirq_s",
         steal_s: "steal_s",
     }
-    Disk {
+    DiskStats {
         name: "name",
         write_completed: "write_completed",
         write_time_ms: "write_time_ms",
         io_in_progress: "io_in_progress",
         io_time_ms: "io_time_ms",
     }
-    Filesystem {
+    FilesystemUsage {
         mounted_on: "mounted_on",
         size_bytes: "size_bytes",
         available_bytes: "available_bytes",
     }
-    Apiserver {
+    ApiserverStatus {
         ready: "ready",
         live: "live",
-        failing: "failing",
-        took: "took",
+        failing_checks: "failing",
+        latency: "took",
         certificate_sha256: "certificate_sha256",
         certificate_not_after: "certificate_not_after",
     }
-    Vip {
+    VipStatus {
         ready: "ready",
         certificate_sha256: "certificate_sha256",
         certificate_not_after: "certificate_not_after",
@@ -253,31 +254,31 @@ fields! {
         handshake: "handshake",
         response: "response",
     }
-    ClusterApi {
+    ClusterApiState {
         paused: "paused",
-        remediated: "remediated",
-        replaced: "replaced",
+        remediating: "remediated",
+        replacement: "replaced",
         unlisted: "unlisted" or false,
     }
-    BegunTask { kind: "kind", guest: "guest", user: "user", at: "at" }
-    Workloads { named: "named", more: "more", within: "within" }
-    Identity {
+    StartedHostTask { kind: "kind", guest: "guest", user: "user", started_at: "at" }
+    NewWorkloads { names: "named", more: "more", within: "within" }
+    MachineIdentity {
         host_name: "host_name",
         certificate_name: "certificate_name",
         member_id: "member_id",
         holds_vip: "holds_vip",
         uuid: "uuid",
     }
-    Credential {
-        what: "what",
+    CredentialInfo {
+        purpose: "what",
         not_after: "not_after",
         problem: "problem",
         groups: "groups",
-        names_vip: "names_vip",
+        uses_vip: "names_vip",
         port: "port",
         certificate_file: "certificate_file",
-        authority_file: "authority_file",
-        authority_not_after: "authority_not_after",
+        ca_file: "authority_file",
+        ca_not_after: "authority_not_after",
         lifetime: "lifetime",
     }
     ServerCertificate {
@@ -286,13 +287,13 @@ fields! {
         not_after: "not_after",
         lifetime: "lifetime",
     }
-    Snapshots { every: "every", newest: "newest", failed: "failed" }
-    Snapshot { at: "at", bytes: "bytes" }
-    SafetyNets { broken: "broken" }
-    Logs { listening_for: "listening_for", silent_for: "silent_for", kernel: "kernel" }
-    ObserverHealth { late: "late", pause_file: "pause_file" }
-    Command { id: "id", by: "by", ask: "ask" }
-    Recover {
+    SnapshotStatus { interval: "every", newest: "newest", last_error: "failed" }
+    SnapshotInfo { taken_at: "at", bytes: "bytes" }
+    SubsystemHealth { problems: "broken" }
+    ShippedLogs { listening_for: "listening_for", last_line_age: "silent_for", kernel: "kernel" }
+    ObserverHealth { timer_lag: "late", pause_file: "pause_file" }
+    OperatorCommand { id: "id", by: "by", kind: "ask" }
+    RecoveryRequest {
         cluster: "cluster",
         playbook: "playbook",
         node: "node",
@@ -302,37 +303,37 @@ fields! {
     }
     ClusterSettings {
         nodes: "nodes",
-        sources: "sources",
-        armed: "armed",
-        not_armed: "not_armed" or Vec::new(),
-        maintenance: "maintenance",
+        enabled_probes: "sources",
+        allowed_playbooks: "armed",
+        disallowed_reasons: "not_armed" or Vec::new(),
+        maintenance_windows: "maintenance",
         thresholds: "thresholds",
         vip_provider: "vip_provider",
     }
-    Maintenance {
+    MaintenanceWindow {
         days: "days",
-        from: "from",
+        start: "from",
         length: "length",
         offset_minutes: "offset_minutes",
-        shifts: "shifts" or Vec::new(),
-        holds: "holds",
-        words: "words",
+        offset_transitions: "shifts" or Vec::new(),
+        blocks_from: "holds",
+        description: "words",
     }
-    Saved {
+    SavedState {
         reservations: "reservations",
         last_incident: "last_incident",
         last_run: "last_run",
         routes: "routes",
         pauses: "pauses",
-        paused_with_all: "paused_with_all" or Default::default(),
+        global_pauses: "paused_with_all" or Default::default(),
         acks: "acks",
         incidents: "incidents",
-        left: "left",
+        unresolved: "left",
         harm: "harm",
     }
     OpenIncident { id: "id", root: "root", findings: "findings" }
-    Left { playbook: "playbook", node: "node", findings: "findings" }
-    Harm { run: "run", playbook: "playbook", node: "node", loss: "loss" }
+    UnresolvedFindings { playbook: "playbook", node: "node", findings: "findings" }
+    Regression { run: "run", playbook: "playbook", node: "node", loss: "loss" }
     Reservation {
         cluster: "cluster",
         node: "node",
@@ -341,25 +342,25 @@ fields! {
         class: "class",
         at: "at",
         age: "age",
-        ended: "ended",
+        effect: "ended",
         action: "action",
-        unheard: "unheard",
+        unconfirmed_restart: "unheard",
         changed_nothing: "changed_nothing" or false,
     }
-    Unheard { service: "service", awaited: "awaited", paused: "paused" }
-    Route {
+    UnconfirmedRestart { service: "service", awaited: "awaited", paused: "paused" }
+    ApiRoute {
         direct: "direct",
         direct_since: "direct_since",
         ready: "ready",
         suspect: "suspect",
     }
-    Pause {
+    ClusterPause {
         kind: "kind",
         by: "by",
         reason: "reason",
         since: "since",
         until: "until",
-        holds: "holds",
+        blocks_from: "holds",
     }
-    Ack { cluster: "cluster", playbook: "playbook", node: "node" }
+    PlaybookAck { cluster: "cluster", playbook: "playbook", node: "node" }
 }

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use defib_engine::action::{Action, ActionClass};
 use defib_engine::finding::FindingKey;
-use defib_engine::fleet::Settings;
+use defib_engine::fleet::FleetSettings;
 use defib_engine::observation::{NodeName, ProbeKind};
-use defib_engine::record::{Batch, IncidentState, Intent, Order, Record, StepId};
-use defib_engine::time::{Tick, UnixMs};
+use defib_engine::record::{IncidentState, JournalBatch, JournalRecord, RecordedCommand, StepId, StepIntent};
+use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::*;
 use defib_model::Model;
@@ -17,17 +17,20 @@ use defib_model::fault::{Fault, KINDS};
 use defib_model::vip::Way;
 use defib_model::world::{self, CLUSTER, World};
 
-fn settings() -> Settings {
+fn settings() -> FleetSettings {
     let playbooks = defib_config::playbook::load(defib_config::playbook::SHIPPED, None).unwrap();
-    world::settings(3, Mode::Act, playbooks)
+    world::settings(3, OperatingMode::Act, playbooks)
 }
 
-fn now(seconds: u64) -> Now {
-    Now { mono: Tick(seconds * 1_000), wall: UnixMs(1_771_286_400_000 + i64::try_from(seconds).unwrap() * 1_000) }
+fn now(seconds: u64) -> ClockReading {
+    ClockReading {
+        mono: MonotonicTime(seconds * 1_000),
+        wall: UnixMs(1_771_286_400_000 + i64::try_from(seconds).unwrap() * 1_000),
+    }
 }
 
 /// Every answer of a modelled cluster while everything that can fail fails.
-fn events() -> Vec<Event> {
+fn events() -> Vec<EngineEvent> {
     let settings = settings();
     let mut world = World::new(&settings, Model::well(3, Way::KubeVip, 7), 7);
     let mut events = Vec::new();
@@ -36,23 +39,30 @@ fn events() -> Vec<Event> {
         if let (Some((kind, _)), 0) = (KINDS.get(place), second % 8) {
             world.model.inflict(&Fault { kind: *kind, node: format!("cp{}", second % 3 + 1) });
         }
-        events.extend(world.advance(Tick(second * 1_000), true));
+        events.extend(world.advance(MonotonicTime(second * 1_000), true));
     }
     events
 }
 
 /// Answers of a hypervisor, which the model does not have.
-fn hypervisor() -> Vec<Event> {
+fn hypervisor() -> Vec<EngineEvent> {
     use defib_engine::observation::{
-        ClusterApi, DefibPlace, Facts, GuestUse, HostTask, HypervisorHost, Observation, Path, Seen, StoppedBy, Target,
-        VirtualMachine, VmState,
+        ClusterApiState, DefibLocation, GuestUsage, HostTask, HypervisorHost, Observation, ProbeData, ProbeOutcome,
+        ProbePath, ProbeTarget, VirtualMachine, VmState, VmStopInitiator,
     };
     let seen = |kind, facts| {
-        let target = Target::Node(CLUSTER.to_owned(), "cp1".to_owned());
-        let (sent, at) = (Tick(1_000), Tick(1_002));
-        Event::Observed(Observation { target, path: Path::Hypervisor, kind, sent, at, seen: Seen::Healthy(facts) })
+        let target = ProbeTarget::Node(CLUSTER.to_owned(), "cp1".to_owned());
+        let (sent, at) = (MonotonicTime(1_000), MonotonicTime(1_002));
+        EngineEvent::Observed(Observation {
+            target,
+            path: ProbePath::Hypervisor,
+            kind,
+            sent_at: sent,
+            finished_at: at,
+            outcome: ProbeOutcome::Healthy(facts),
+        })
     };
-    let guest = GuestUse {
+    let guest = GuestUsage {
         id: 201,
         name: "worker1".to_owned(),
         cpus_used: 6.2,
@@ -63,17 +73,17 @@ fn hypervisor() -> Vec<Event> {
     let host = HypervisorHost {
         name: "pve1".to_owned(),
         cpu_percent: Some(0.1 + 0.2),
-        cpus_promised: Some(80),
+        cpus_allocated: Some(80),
         guests: vec![guest],
         tasks: vec![HostTask { kind: "vzdump".to_owned(), guest: None }],
-        defib: Some(DefibPlace::Vm { id: 120, name: "tools".to_owned() }),
+        defib_location: Some(DefibLocation::Vm { id: 120, name: "tools".to_owned() }),
         ..HypervisorHost::default()
     };
-    let vm = |(state, by): (VmState, StoppedBy)| VirtualMachine {
+    let vm = |(state, by): (VmState, VmStopInitiator)| VirtualMachine {
         id: 101,
         host: "pve1".to_owned(),
         state,
-        answers: Some(false),
+        qmp_responds: Some(false),
         stopped_by: Some(by),
         lock: Some("backup".to_owned()),
         cpu_units: Some(100),
@@ -83,39 +93,56 @@ fn hypervisor() -> Vec<Event> {
     };
     let word = || "x".to_owned();
     let states = [
-        (VmState::Running, StoppedBy::Person("root@pam".to_owned())),
-        (VmState::Stopped, StoppedBy::Host),
-        (VmState::Paused, StoppedBy::Manager),
-        (VmState::Prelaunch, StoppedBy::Itself),
-        (VmState::IoError, StoppedBy::Itself),
-        (VmState::Suspended, StoppedBy::Itself),
-        (VmState::ShutDown, StoppedBy::Itself),
-        (VmState::Crashed(word()), StoppedBy::Itself),
-        (VmState::Busy(word()), StoppedBy::Itself),
-        (VmState::Unknown(word()), StoppedBy::Itself),
+        (VmState::Running, VmStopInitiator::User("root@pam".to_owned())),
+        (VmState::Stopped, VmStopInitiator::Host),
+        (VmState::Paused, VmStopInitiator::HaManager),
+        (VmState::Prelaunch, VmStopInitiator::Guest),
+        (VmState::IoError, VmStopInitiator::Guest),
+        (VmState::Suspended, VmStopInitiator::Guest),
+        (VmState::ShutDown, VmStopInitiator::Guest),
+        (VmState::Crashed(word()), VmStopInitiator::Guest),
+        (VmState::Busy(word()), VmStopInitiator::Guest),
+        (VmState::Unknown(word()), VmStopInitiator::Guest),
     ];
-    let vms = states.map(|one| seen(ProbeKind::HypervisorVm, Facts::HypervisorVm(Box::new(vm(one)))));
-    let stage = seen(ProbeKind::TalosStage, Facts::TalosStage("upgrading".to_owned()));
-    let marks = ClusterApi { paused: Some("the cluster".to_owned()), remediated: true, ..ClusterApi::default() };
-    let marks = seen(ProbeKind::ClusterApi, Facts::ClusterApi(marks));
-    let host = seen(ProbeKind::HypervisorHost, Facts::HypervisorHost(Box::new(host)));
+    let vms = states.map(|one| seen(ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm(one)))));
+    let stage = seen(ProbeKind::TalosStage, ProbeData::TalosStage("upgrading".to_owned()));
+    let marks =
+        ClusterApiState { paused: Some("the cluster".to_owned()), remediating: true, ..ClusterApiState::default() };
+    let marks = seen(ProbeKind::ClusterApi, ProbeData::ClusterApi(marks));
+    let host = seen(ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host)));
     vms.into_iter().chain([host, stage, marks]).collect()
 }
 
 /// Answers about a folder of snapshots, a listener for logs and the safety nets, which the model does not have.
-fn where_set_up() -> [Event; 3] {
-    use defib_engine::observation::{Facts, Logs, Observation, Path, SafetyNets, Seen, Snapshot, Snapshots, Target};
-    let newest = Some(Snapshot { at: UnixMs(1_771_286_400_000), bytes: 40_000_000 });
-    let facts =
-        Snapshots { every: std::time::Duration::from_secs(3_600), newest, failed: Some("the disk is full".to_owned()) };
+fn where_set_up() -> [EngineEvent; 3] {
+    use defib_engine::observation::{
+        Observation, ProbeData, ProbeOutcome, ProbePath, ProbeTarget, ShippedLogs, SnapshotInfo, SnapshotStatus,
+        SubsystemHealth,
+    };
+    let newest = Some(SnapshotInfo { taken_at: UnixMs(1_771_286_400_000), bytes: 40_000_000 });
+    let facts = SnapshotStatus {
+        interval: std::time::Duration::from_secs(3_600),
+        newest,
+        last_error: Some("the disk is full".to_owned()),
+    };
     let silent_for = [("cp1".to_owned(), std::time::Duration::from_millis(1_500))].into();
     let kernel = [("cp1".to_owned(), defib_engine::observation::KernelLog::default())].into();
-    let logs = Logs { listening_for: std::time::Duration::from_secs(60), silent_for, kernel };
-    let nets = (ProbeKind::SafetyNets, Facts::SafetyNets(SafetyNets { broken: vec!["the port is taken".to_owned()] }));
-    [(ProbeKind::Snapshots, Facts::Snapshots(facts)), (ProbeKind::Logs, Facts::Logs(logs)), nets].map(
+    let logs = ShippedLogs { listening_for: std::time::Duration::from_secs(60), last_line_age: silent_for, kernel };
+    let nets = (
+        ProbeKind::SafetyNets,
+        ProbeData::SafetyNets(SubsystemHealth { problems: vec!["the port is taken".to_owned()] }),
+    );
+    [(ProbeKind::Snapshots, ProbeData::Snapshots(facts)), (ProbeKind::Logs, ProbeData::Logs(logs)), nets].map(
         |(kind, facts)| {
-            let (target, seen) = (Target::Own(CLUSTER.to_owned()), Seen::Healthy(facts));
-            Event::Observed(Observation { target, path: Path::Own, kind, sent: Tick(1_000), at: Tick(1_002), seen })
+            let (target, seen) = (ProbeTarget::Local(CLUSTER.to_owned()), ProbeOutcome::Healthy(facts));
+            EngineEvent::Observed(Observation {
+                target,
+                path: ProbePath::Local,
+                kind,
+                sent_at: MonotonicTime(1_000),
+                finished_at: MonotonicTime(1_002),
+                outcome: seen,
+            })
         },
     )
 }
@@ -134,9 +161,9 @@ fn recording() -> Vec<u8> {
         opened: now(2),
         begins: now(0),
         from_start: true,
-        mode: Mode::Act,
-        settings: Cluster { own: settings.clusters[CLUSTER].clone(), disruptive: settings.disruptive },
-        canaries: settings.canaries,
+        mode: OperatingMode::Act,
+        settings: Cluster { own: settings.clusters[CLUSTER].clone(), disruptive: settings.disruption_limits },
+        canaries: settings.network_checks,
         playbooks: vec![("mine".to_owned(), "name: mine\n".to_owned())],
         saved: Memory::default(),
     };
@@ -155,7 +182,7 @@ fn every_event_comes_back_as_it_was() {
     let mut events = events();
     events.extend(hypervisor().into_iter().chain(where_set_up()));
     for kind in ProbeKind::ALL {
-        let has = |event: &&Event| matches!(event, Event::Observed(seen) if seen.kind == kind);
+        let has = |event: &&EngineEvent| matches!(event, EngineEvent::Observed(seen) if seen.kind == kind);
         assert!(events.iter().any(|event| has(&event)), "nothing was asked by {}", kind.name());
     }
     let turn = Turn { now: now(3), events };
@@ -243,25 +270,32 @@ fn kept(folder: &Path) -> PathBuf {
     files.remove(0)
 }
 
-fn incident(at: Now, id: &str, state: IncidentState) -> Batch {
-    let key = FindingKey { rule: "apiserver-down", subject: defib_engine::finding::Subject::Node("cp1".to_owned()) };
+fn incident(at: ClockReading, id: &str, state: IncidentState) -> JournalBatch {
+    let key =
+        FindingKey { rule: "apiserver-down", subject: defib_engine::finding::FindingSubject::Node("cp1".to_owned()) };
     let (root, findings) = (Some(key.clone()), vec![key]);
-    let record = Record::Incident { incident: id.to_owned(), state, root, findings, text: String::new() };
-    Batch { id: 1, cluster: CLUSTER.to_owned(), at: at.wall, records: vec![record], ..Batch::default() }
+    let record = JournalRecord::Incident { incident: id.to_owned(), state, root, findings, text: String::new() };
+    JournalBatch {
+        id: 1,
+        cluster: CLUSTER.to_owned(),
+        timestamp: at.wall,
+        records: vec![record],
+        ..JournalBatch::default()
+    }
 }
 
 #[test]
 fn the_minutes_before_an_incident_are_kept_and_what_was_spent_before_them_is_carried_along() {
     let folder = tempfile::tempdir().unwrap();
     let keeper = Keeper::start(folder.path()).unwrap();
-    let mut recorder = Recorder::new(&settings(), &Saved::default(), now(0), true, keeper);
+    let mut recorder = Recorder::new(&settings(), &SavedState::default(), now(0), true, keeper);
     let cluster = CLUSTER.to_owned();
     let node: NodeName = "cp1".to_owned();
     for second in 1..=3_000 {
-        recorder.takes(&Event::Observer(defib_engine::event::ObserverHealth::default()));
+        recorder.takes(&EngineEvent::ObserverHealth(defib_engine::event::ObserverHealth::default()));
         recorder.turns(now(second), std::iter::once(&cluster));
         if second == 600 {
-            let intent = Intent {
+            let intent = StepIntent {
                 step: StepId("model/R-4/1".to_owned()),
                 run: "R-4".to_owned(),
                 incident: None,
@@ -270,18 +304,19 @@ fn the_minutes_before_an_incident_are_kept_and_what_was_spent_before_them_is_car
                 action: Action::CollectEvidence,
                 class: ActionClass::Service,
                 node: node.clone(),
-                at: now(second).wall,
+                reserved_at: now(second).wall,
             };
-            let order = Order::Pause { reason: "at work".to_owned(), until: now(9_000).wall, all: false };
-            let records = vec![Record::Command { by: "somebody".to_owned(), order }];
+            let order =
+                RecordedCommand::Pause { reason: "at work".to_owned(), until: now(9_000).wall, all_clusters: false };
+            let records = vec![JournalRecord::Command { operator: "somebody".to_owned(), command: order }];
             let at = now(second).wall;
-            recorder.wrote(&Batch {
+            recorder.wrote(&JournalBatch {
                 id: 1,
                 cluster: cluster.clone(),
-                at,
+                timestamp: at,
                 intents: vec![intent],
                 records,
-                ..Batch::default()
+                ..JournalBatch::default()
             });
         }
         match second {
@@ -297,8 +332,8 @@ fn the_minutes_before_an_incident_are_kept_and_what_was_spent_before_them_is_car
     assert_eq!((header.incident.as_str(), header.opened, header.from_start), ("I-9", now(2_000), false));
     let before = header.opened.mono.since(header.begins.mono);
     assert!((420..=422).contains(&before.as_secs()), "{before:?}");
-    let Saved { reservations, pauses, last_run, .. } = &header.saved.0;
-    let age = header.begins.mono.since(Tick(600_000));
+    let SavedState { reservations, pauses, last_run, .. } = &header.saved.0;
+    let age = header.begins.mono.since(MonotonicTime(600_000));
     assert_eq!(reservations.iter().map(|one| (one.run.as_str(), one.age)).collect::<Vec<_>>(), [("R-4", Some(age))]);
     assert_eq!((pauses[CLUSTER].age, last_run[CLUSTER]), (Some(age), 4));
     assert_eq!(read.ended.as_deref(), Some("the cluster has been quiet for a minute"));

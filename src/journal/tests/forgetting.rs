@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use defib_base::clock::BootTime;
-use defib_engine::harm::{Harm, Loss};
 use defib_engine::ledger::LONGEST_WINDOW;
-use defib_engine::record::{Order, Record};
+use defib_engine::record::{JournalRecord, RecordedCommand};
+use defib_engine::regression::{Regression, RegressionKind};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -129,12 +129,12 @@ impl Truth {
 
     fn write(&mut self, journal: &Journal, one: &Happens) {
         let (at, boot) = (self.wall(), self.boot());
-        let tell = |cluster: u8, one: &Record| {
+        let tell = |cluster: u8, one: &JournalRecord| {
             let row = records::row(one, &format!("c{cluster}"), at, Some(&boot));
             write(journal, records(vec![row])).unwrap();
             format!("c{cluster}")
         };
-        let command = |order| Record::Command { by: "kim".to_owned(), order };
+        let command = |order| JournalRecord::Command { operator: "kim".to_owned(), command: order };
         let (playbook, node) = ("restart-kubelet".to_owned(), "cp1".to_owned());
         match *one {
             Happens::Set(days) => self.off = days,
@@ -152,15 +152,16 @@ impl Truth {
             }
             Happens::Pause(cluster) => {
                 let (reason, until) = ("racks".to_owned(), at.after(Duration::from_secs(60)));
-                self.paused.insert(tell(cluster, &command(Order::Pause { reason, until, all: false })));
+                self.paused
+                    .insert(tell(cluster, &command(RecordedCommand::Pause { reason, until, all_clusters: false })));
             }
-            Happens::Resume(cluster) => drop(self.paused.remove(&tell(cluster, &command(Order::Resume)))),
+            Happens::Resume(cluster) => drop(self.paused.remove(&tell(cluster, &command(RecordedCommand::Resume)))),
             Happens::Harm(cluster) => {
-                let harm = Harm { run: "R-1".to_owned(), playbook, node, loss: Loss::Service };
-                self.harmed.insert(tell(cluster, &Record::Harm(harm)));
+                let harm = Regression { run: "R-1".to_owned(), playbook, node, loss: RegressionKind::ApiAvailability };
+                self.harmed.insert(tell(cluster, &JournalRecord::Harm(harm)));
             }
             Happens::Acknowledge(cluster) => {
-                self.harmed.remove(&tell(cluster, &command(Order::Ack { playbook, node })));
+                self.harmed.remove(&tell(cluster, &command(RecordedCommand::Ack { playbook, node })));
             }
             Happens::Flood(many) => {
                 write(journal, records((0..many).map(|number| record(number, at.0)).collect())).unwrap();

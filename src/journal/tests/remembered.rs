@@ -1,9 +1,9 @@
 //! What the next process learns from the journal about earlier ones.
 
 use defib_engine::finding::FindingKey;
-use defib_engine::ledger::Effect;
-use defib_engine::record::{IncidentState, Left, Order, Record, RunEnd};
-use defib_engine::saved::Saved;
+use defib_engine::ledger::RunEffect;
+use defib_engine::record::{IncidentState, JournalRecord, RecordedCommand, RunOutcome, UnresolvedFindings};
+use defib_engine::saved::SavedState;
 
 use super::*;
 
@@ -38,7 +38,8 @@ fn a_run_whose_end_was_written_waits_for_nothing_after_a_restart_and_one_without
     write(&opened.journal, records(vec![end("lab", "run-1"), end("home", "run-2")])).unwrap();
     drop(opened);
     let saved = restore::saved(&open(live.path()), None);
-    let waits: Vec<_> = saved.reservations.iter().map(|one| (one.run.as_str(), one.ended == Effect::Ended)).collect();
+    let waits: Vec<_> =
+        saved.reservations.iter().map(|one| (one.run.as_str(), one.effect == RunEffect::Ended)).collect();
     assert_eq!(waits, [("run-1", true), ("run-2", false)], "the run of another cluster is another");
 }
 
@@ -67,22 +68,26 @@ fn a_run_without_an_end_is_told_to_the_next_process_and_to_no_later_one() {
 
 #[test]
 fn open_incidents_and_what_runs_left_open_are_told_to_the_next_process() {
-    let key = |rule: &str, node: &str| defib_engine::diagnosis::rule(rule).unwrap().about(&node.to_owned());
+    let key = |rule: &str, node: &str| defib_engine::diagnosis::find_rule(rule).unwrap().finding_key(&node.to_owned());
     let (down, hung) = (key("apiserver-down", "cp1"), key("etcd-member-hung", "cp2"));
-    let incident = |id: &str, state, keys: &[&FindingKey]| Record::Incident {
+    let incident = |id: &str, state, keys: &[&FindingKey]| JournalRecord::Incident {
         incident: id.to_owned(),
         state,
         root: keys.first().map(|key| (*key).clone()),
         findings: keys.iter().map(|key| (*key).clone()).collect(),
         text: String::new(),
     };
-    let left = |playbook: &str, node: &str, key: &FindingKey| Record::Run {
+    let left = |playbook: &str, node: &str, key: &FindingKey| JournalRecord::Run {
         run: "R-1".to_owned(),
-        state: RunEnd::Failed,
+        state: RunOutcome::Failed,
         text: String::new(),
-        left: Some(Left { playbook: playbook.to_owned(), node: node.to_owned(), findings: [key.clone()].into() }),
+        unresolved: Some(UnresolvedFindings {
+            playbook: playbook.to_owned(),
+            node: node.to_owned(),
+            findings: [key.clone()].into(),
+        }),
     };
-    let ack = Order::Ack { playbook: "reboot-hung-etcd".to_owned(), node: "cp2".to_owned() };
+    let ack = RecordedCommand::Ack { playbook: "reboot-hung-etcd".to_owned(), node: "cp2".to_owned() };
     let story = [
         incident("I-1", IncidentState::Open, &[&down]),
         incident("I-2", IncidentState::Open, &[&hung]),
@@ -91,11 +96,11 @@ fn open_incidents_and_what_runs_left_open_are_told_to_the_next_process() {
         left("restart-kubelet", "cp1", &down),
         left("reboot-hung-etcd", "cp2", &hung),
         left("another", "cp2", &hung),
-        Record::Command { by: "kim".to_owned(), order: ack },
+        JournalRecord::Command { operator: "kim".to_owned(), command: ack },
     ];
     let live = folder();
     let opened = open(live.path());
-    let row = |record: &Record| records::row(record, "lab", NOW, None);
+    let row = |record: &JournalRecord| records::row(record, "lab", NOW, None);
     write(&opened.journal, records(story.iter().map(row).collect())).unwrap();
     // Damaged rows, and rows with an unknown finding, are skipped.
     let strange = json!({"incident": "I-3", "root": "gone", "findings": 7});
@@ -105,19 +110,21 @@ fn open_incidents_and_what_runs_left_open_are_told_to_the_next_process() {
     let saved = restore::saved(&open(live.path()), None);
     let open_ones = saved.incidents.get("lab").unwrap();
     assert_eq!(open_ones.iter().map(|one| (one.id.as_str(), one.findings.len())).collect::<Vec<_>>(), [("I-1", 2)]);
-    let lefts = |saved: &Saved| saved.left.get("lab").into_iter().flatten().map(|one| one.playbook.clone()).collect();
+    let lefts = |saved: &SavedState| {
+        saved.unresolved.get("lab").into_iter().flatten().map(|one| one.playbook.clone()).collect()
+    };
     let found: Vec<String> = lefts(&saved);
     assert_eq!(found, ["restart-kubelet"], "an acknowledgement ends the whole escalation on its node");
     // The run's leftovers end with their finding.
     let opened = open(live.path());
-    let cleared = Record::Finding {
+    let cleared = JournalRecord::Finding {
         key: down,
         opened: false,
-        passes: false,
+        flapping: false,
         text: String::new(),
-        vm: None,
-        neighbour: None,
-        values: [].into(),
+        vm_id: None,
+        busiest_guest_id: None,
+        template_vars: [].into(),
     };
     write(&opened.journal, records(vec![row(&cleared)])).unwrap();
     drop(opened);
@@ -139,7 +146,7 @@ fn a_body_that_names_its_run_by_a_figure_keeps_no_journal_from_opening() {
     write(&opened.journal, records(strange.to_vec())).unwrap();
     drop(opened);
     let saved = restore::saved(&open(live.path()), None);
-    assert!(saved.incidents.is_empty() && saved.left.is_empty(), "{saved:?}");
+    assert!(saved.incidents.is_empty() && saved.unresolved.is_empty(), "{saved:?}");
 }
 
 #[test]

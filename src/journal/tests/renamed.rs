@@ -1,6 +1,6 @@
 //! Pauses, limits and stops stay with their machines, whatever the configuration calls them.
 
-use defib_engine::saved::Saved;
+use defib_engine::saved::SavedState;
 
 use super::*;
 use crate::Day;
@@ -75,7 +75,7 @@ impl Host {
         self.row(cluster, "run", json!({"run": run, "state": "failed", "left": left}))
     }
 
-    fn restart(&mut self) -> Saved {
+    fn restart(&mut self) -> SavedState {
         self.opened = None;
         restore::saved(self.opened.insert(open(self.folder.path())), None)
     }
@@ -83,7 +83,7 @@ impl Host {
     /// What binds after a restart: the pauses with their hours, the harms, and the runs.
     fn binds(&mut self) -> String {
         let saved = self.restart();
-        let pauses = saved.pauses.iter().map(|(cluster, pause)| format!("{cluster} paused {}", pause.what.reason));
+        let pauses = saved.pauses.iter().map(|(cluster, pause)| format!("{cluster} paused {}", pause.value.reason));
         let harms = saved.harm.iter().map(|(cluster, harm)| format!("{cluster}/{} harmed", harm.node));
         let mut runs: Vec<_> =
             saved.reservations.iter().map(|one| format!("{}/{} {}", one.cluster, one.node, one.run)).collect();
@@ -199,7 +199,7 @@ fn only_a_node_that_is_certainly_the_same_inherits_what_allows_an_action() {
         let mut host = Host::new("a/x@1 a/y@2");
         host.ack("a", "x").ran("a", "x", "R-1", "restart").ran("a", "x", "R-2", "reboot").watch(after);
         let saved = host.restart();
-        let left: Vec<_> = saved.left.values().flatten().collect();
+        let left: Vec<_> = saved.unresolved.values().flatten().collect();
         assert!(left.iter().all(|one| one.findings.iter().all(|key| key.subject.node() == Some(&one.node))));
         let left: Vec<_> = left.iter().map(|one| format!("{} {}", one.playbook, one.node)).collect();
         assert_eq!((saved.acks.len(), left.join(", ").as_str()), (acks, levels), "{after}");
@@ -274,7 +274,7 @@ fn a_uuid_binds_once_allows_nothing_and_counts_only_if_it_is_set() {
     host.resume("k").watch("k/k@9 b/n@4#1 b/m@5 c/o@6#0");
     let saved = host.restart();
     assert!(saved.pauses.contains_key("b") && !saved.pauses.contains_key("c"));
-    assert!(saved.acks.is_empty() && saved.left.is_empty());
+    assert!(saved.acks.is_empty() && saved.unresolved.is_empty());
     host.resume("b").watch("k/k@9 b/n@4#1 b/m@5#2 c/o@6");
     assert!(host.restart().pauses.is_empty(), "the second node does not bring the pause back");
 }

@@ -1,7 +1,7 @@
 //! The daemon's answer to a command, and the plans that it offers.
 
-use defib_engine::command::{Plan, Preview, Reply};
-use defib_engine::time::Tick;
+use defib_engine::command::{CommandReply, RecoveryPlan, RecoveryPreview};
+use defib_engine::time::MonotonicTime;
 use serde::{Deserialize, Serialize};
 
 use super::{CheckText, HoldText, Named, VERSION};
@@ -79,7 +79,7 @@ pub struct Offer {
 impl Answer {
     /// Converts a reply of the engine. Times are relative to `now`.
     #[must_use]
-    pub fn of(reply: &Reply, now: Tick) -> Answer {
+    pub fn of(reply: &CommandReply, now: MonotonicTime) -> Answer {
         let bare = |answer, text: &str| Answer {
             version: VERSION,
             model: false,
@@ -88,40 +88,55 @@ impl Answer {
             run: None,
             plans: Vec::new(),
         };
-        let with =
-            |answer, text: &str, preview: &Preview| Answer { plans: offered(preview, now), ..bare(answer, text) };
+        let with = |answer, text: &str, preview: &RecoveryPreview| Answer {
+            plans: offered(preview, now),
+            ..bare(answer, text)
+        };
         match reply {
-            Reply::Done(text) => bare(Said::Done, text),
-            Reply::Nothing(text) => bare(Said::Nothing, text),
-            Reply::Refused(text) => bare(Said::Refused, text),
-            Reply::Started { run } => {
+            CommandReply::Done(text) => bare(Said::Done, text),
+            CommandReply::NothingToDo(text) => bare(Said::Nothing, text),
+            CommandReply::Refused(text) => bare(Said::Refused, text),
+            CommandReply::Started { run } => {
                 Answer { run: Some(run.clone()), ..bare(Said::Started, &format!("run {run} is under way")) }
             }
-            Reply::Preview(preview) => with(Said::Preview, "", preview),
-            Reply::Held(preview) => with(Said::Held, "nothing was begun: a check holds", preview),
-            Reply::Changed(preview) => with(Said::Changed, "nothing was begun: the plan has changed", preview),
+            CommandReply::Preview(preview) => with(Said::Preview, "", preview),
+            CommandReply::Blocked(preview) => with(Said::Held, "nothing was begun: a check holds", preview),
+            CommandReply::PlanChanged(preview) => {
+                with(Said::Changed, "nothing was begun: the plan has changed", preview)
+            }
         }
     }
 }
 
 /// Every plan of a preview, in the preview's order.
 #[must_use]
-pub fn offered(preview: &Preview, now: Tick) -> Vec<Offer> {
+pub fn offered(preview: &RecoveryPreview, now: MonotonicTime) -> Vec<Offer> {
     preview.plans.iter().map(|plan| offer(plan, now)).collect()
 }
 
-fn offer(plan: &Plan, now: Tick) -> Offer {
-    let Plan { playbook, node, called_for, steps, class, proof, judgement, limits, verify, fingerprint } = plan;
+fn offer(plan: &RecoveryPlan, now: MonotonicTime) -> Offer {
+    let RecoveryPlan {
+        playbook,
+        node,
+        trigger: called_for,
+        steps,
+        class,
+        proof,
+        check_results: judgement,
+        limits,
+        verify,
+        fingerprint,
+    } = plan;
     Offer {
         playbook: playbook.clone(),
         node: node.clone(),
         called_for: called_for.as_ref().map(Named::from),
         steps: steps.clone(),
         class: class.to_string(),
-        would: plan.would(),
-        unproven: !proof.suffices(),
+        would: plan.would_run(),
+        unproven: !proof.is_sufficient(),
         passed: judgement.passed.iter().map(super::check_passed).collect(),
-        holds: judgement.holds.iter().map(|hold| super::hold(hold, now)).collect(),
+        holds: judgement.blockers.iter().map(|hold| super::hold(hold, now)).collect(),
         limits: limits.clone(),
         verify: verify.clone(),
         fingerprint: fingerprint.clone(),

@@ -6,8 +6,8 @@
 use std::net::SocketAddr;
 
 use defib_config::Node;
-use defib_engine::finding::{Class, FindingKey, Layer};
-use defib_engine::status::Status;
+use defib_engine::finding::{FindingKey, Severity, StackLayer};
+use defib_engine::status::ClusterStatus;
 use serde::Serialize;
 
 use super::headline::{open_steps, title};
@@ -93,10 +93,12 @@ const WRITTEN: &[(&str, &[Written])] = &[
 
 /// What to improve, the most serious first. Current faults of the cluster are not included.
 #[must_use]
-pub(crate) fn audit(about: About<'_>, status: &Status) -> Vec<Advice> {
-    let counts = |class: Class, layer: Layer| class == Class::Advice || layer == Layer::Host && class == Class::Risk;
+pub(crate) fn audit(about: About<'_>, status: &ClusterStatus) -> Vec<Advice> {
+    let counts = |class: Severity, layer: StackLayer| {
+        class == Severity::Advice || layer == StackLayer::Host && class == Severity::Risk
+    };
     let mut open: Vec<_> = status.findings.iter().filter(|one| counts(one.class, one.layer)).collect();
-    open.sort_by_key(|one| (one.class == Class::Advice, one.layer, one.key.clone()));
+    open.sort_by_key(|one| (one.class == Severity::Advice, one.layer, one.key.clone()));
     let by_finding = grouped(open.into_iter().map(|one| (one.key.rule, one)));
     let advice = |(finding, alike): (&'static str, Vec<&defib_engine::status::Finding>)| {
         let keys: Vec<&FindingKey> = alike.iter().map(|one| &one.key).collect();
@@ -136,7 +138,7 @@ pub fn ship_logs(advice: &mut Vec<Advice>, nodes: &[Node], has_lines: impl Fn(&N
     let open = advice.extract_if(.., |one| one.finding == NOT_SHIPPED).next();
     let is_silent = |node: &Node| open.as_ref().is_some_and(|open| open.nodes.contains(&node.name));
     let nodes: Vec<&Node> = nodes.iter().filter(|node| is_silent(node) || !has_lines(node)).collect();
-    let Some(rule) = defib_engine::diagnosis::rule(NOT_SHIPPED).filter(|_| !nodes.is_empty()) else { return };
+    let Some(rule) = defib_engine::diagnosis::find_rule(NOT_SHIPPED).filter(|_| !nodes.is_empty()) else { return };
     let addresses = nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
     let services =
         format!("'{{machine: {{logging: {{destinations: [{{endpoint: \"tcp://{to}/\", format: json_lines}}]}}}}}}'");
@@ -154,7 +156,7 @@ pub fn ship_logs(advice: &mut Vec<Advice>, nodes: &[Node], has_lines: impl Fn(&N
     advice.push(Advice {
         finding: NOT_SHIPPED,
         nodes: nodes.iter().map(|node| node.name.clone()).collect(),
-        title: rule.titled(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
+        title: rule.render_title(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
         evidence: open.map_or_else(|| vec!["defib has no log line from there".to_owned()], |open| open.evidence),
         next,
         command: Some(command),
@@ -188,7 +190,7 @@ mod tests {
 
     #[test]
     fn every_change_that_is_written_down_belongs_to_a_finding() {
-        let unknown = WRITTEN.iter().filter(|(finding, _)| diagnosis::rule(finding).is_none());
+        let unknown = WRITTEN.iter().filter(|(finding, _)| diagnosis::find_rule(finding).is_none());
         assert_eq!(unknown.count(), 0);
     }
 }

@@ -2,24 +2,24 @@
 
 use std::cmp::Reverse;
 
+use defib_engine::blocker::AUTHORITY_GUARD;
 use defib_engine::diagnosis::ETCD_QUORUM_LOST;
-use defib_engine::hold::AUTHORITY;
 use defib_engine::observation::ProbeKind;
-use defib_engine::proof::Proof;
-use defib_engine::status::{Decision, Status};
-use defib_engine::time::Tick;
+use defib_engine::proof::PlaybookProof;
+use defib_engine::status::{ClusterStatus, PlaybookDecision};
+use defib_engine::time::MonotonicTime;
 
 use super::{HoldText, LiftedBy, Plan, Until, plan};
 
 /// Every playbook that an open finding calls for, the nearest first.
 #[must_use]
-pub(super) fn plans(status: &Status, now: Tick) -> Vec<Plan> {
+pub(super) fn plans(status: &ClusterStatus, now: MonotonicTime) -> Vec<Plan> {
     let with_aside = |decision| {
         let made = plan(decision, now);
-        Plan { aside: decision.proof == Proof::Harmless || aside(&made.holds), ..made }
+        Plan { aside: decision.proof == PlaybookProof::Harmless || aside(&made.holds), ..made }
     };
     // When a cause ends, its consequences end, too.
-    let follows = |decision: &Decision| {
+    let follows = |decision: &PlaybookDecision| {
         status.findings.iter().any(|one| one.key == decision.finding && !one.explained_by.is_empty())
     };
     let mut plans: Vec<(bool, Plan)> = status.decisions.iter().map(|one| (follows(one), with_aside(one))).collect();
@@ -59,7 +59,7 @@ pub fn blockers(holds: &[HoldText]) -> Vec<&HoldText> {
     let lost = |hold: &HoldText| matches!(&hold.until, Until::Clears { finding } if finding == ETCD_QUORUM_LOST);
     let no_quorum = holds.iter().any(lost);
     let mut found: Vec<(&str, &HoldText)> = Vec::new();
-    for hold in holds.iter().filter(|hold| hold.check != AUTHORITY) {
+    for hold in holds.iter().filter(|hold| hold.check != AUTHORITY_GUARD) {
         let cause = cause(hold, no_quorum);
         if !found.iter().any(|(known, _)| *known == cause) {
             found.push((cause, hold));
@@ -91,43 +91,52 @@ fn cause(hold: &HoldText, no_quorum: bool) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::hold::{Hold, Lift};
-    use defib_engine::reason::Reason;
+    use defib_engine::blocker::{Blocker, UnblockCondition};
+    use defib_engine::reason::ReasonMessage;
 
     use super::*;
 
-    fn holds(of: &[(&'static str, Lift)]) -> Vec<HoldText> {
-        let hold = |(check, lifts): &(&'static str, Lift)| Hold {
+    fn holds(of: &[(&'static str, UnblockCondition)]) -> Vec<HoldText> {
+        let hold = |(check, lifts): &(&'static str, UnblockCondition)| Blocker {
             check,
-            reason: Reason::new("why", Vec::new()),
-            lifts: lifts.clone(),
+            reason: ReasonMessage::new("why", Vec::new()),
+            unblock_condition: lifts.clone(),
         };
-        of.iter().map(|one| super::super::hold(&hold(one), Tick(0))).collect()
+        of.iter().map(|one| super::super::hold(&hold(one), MonotonicTime(0))).collect()
     }
 
     #[test]
     fn what_several_checks_wait_for_is_one_blocker_and_counts_once() {
-        let read = Lift::Fresh(ProbeKind::EtcdReadLinearizable);
+        let read = UnblockCondition::FreshProbe(ProbeKind::EtcdReadLinearizable);
         let kubelet = holds(&[
-            ("when", Lift::At(Tick(8_000))),
-            ("quorum", Lift::Clears(ETCD_QUORUM_LOST)),
+            ("when", UnblockCondition::At(MonotonicTime(8_000))),
+            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST)),
             ("etcd-member-serving", read.clone()),
         ]);
         assert_eq!(blockers(&kubelet).iter().map(|hold| hold.check.as_str()).collect::<Vec<_>>(), ["quorum", "when"]);
         let vip = holds(&[
-            ("quorum", Lift::Clears(ETCD_QUORUM_LOST)),
-            ("apiserver-ready", Lift::Fresh(ProbeKind::Apiserver)),
+            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST)),
+            ("apiserver-ready", UnblockCondition::FreshProbe(ProbeKind::Apiserver)),
         ]);
         assert!(distance(&kubelet) < distance(&vip), "time passes by itself");
-        assert_eq!(distance(&holds(&[("authority", Lift::Person), ("etcd-member-serving", read)])), [0, 1, 0]);
+        assert_eq!(
+            distance(&holds(&[("authority", UnblockCondition::OperatorChange), ("etcd-member-serving", read)])),
+            [0, 1, 0]
+        );
         let silent = [ProbeKind::TalosServices, ProbeKind::TalosIdentity, ProbeKind::TalosMachine];
-        let silent = silent.map(|kind| ("identity", Lift::Fresh(kind)));
+        let silent = silent.map(|kind| ("identity", UnblockCondition::FreshProbe(kind)));
         assert_eq!(blockers(&holds(&silent)).len(), 1, "one machine that does not answer");
     }
 
     #[test]
     fn what_is_not_armed_or_belongs_elsewhere_is_left_aside() {
-        assert!(aside(&holds(&[("authority", Lift::Armed)])) && aside(&holds(&[("heir", Lift::Elsewhere)])));
-        assert!(!aside(&holds(&[("authority", Lift::Person), ("quorum", Lift::Patient)])));
+        assert!(
+            aside(&holds(&[("authority", UnblockCondition::PlaybookAllowed)]))
+                && aside(&holds(&[("heir", UnblockCondition::NotApplicable)]))
+        );
+        assert!(!aside(&holds(&[
+            ("authority", UnblockCondition::OperatorChange),
+            ("quorum", UnblockCondition::NodeStateChange)
+        ])));
     }
 }

@@ -1,7 +1,7 @@
 //! The result of one look at a cluster: its state, and what only a look has.
 
-use defib_engine::observation::{Observation, Seen};
-use defib_engine::status::Status;
+use defib_engine::observation::{Observation, ProbeOutcome};
+use defib_engine::status::ClusterStatus;
 use serde::Serialize;
 
 use super::{About, Advice, Frame, Missing, Source, State, audit, headline, state};
@@ -44,7 +44,7 @@ pub struct Probe {
 
 /// Makes the result of one look. The engine's clock began with the look.
 #[must_use]
-pub fn check(about: About<'_>, status: &Status, probes: &[&Observation], missing: Vec<Missing>) -> Check {
+pub fn check(about: About<'_>, status: &ClusterStatus, probes: &[&Observation], missing: Vec<Missing>) -> Check {
     let frame = Frame { without_journal: Some("one look reads no journal".to_owned()), ..Frame::of(about, status.now) };
     let mut state = State { source: Source::Look, journal_answers: false, ..state(frame, Some(status)) };
     // A look ends with its own next command.
@@ -62,16 +62,16 @@ pub fn check(about: About<'_>, status: &Status, probes: &[&Observation], missing
 }
 
 fn probe(observation: &Observation) -> Probe {
-    let (outcome, text) = match &observation.seen {
-        Seen::Healthy(_) => ("healthy".to_owned(), String::new()),
-        Seen::Unhealthy(failure) => (failure.name().to_owned(), failure.to_string()),
-        Seen::Unknown(why) => ("unknown".to_owned(), why.to_string()),
+    let (outcome, text) = match &observation.outcome {
+        ProbeOutcome::Healthy(_) => ("healthy".to_owned(), String::new()),
+        ProbeOutcome::Unhealthy(failure) => (failure.name().to_owned(), failure.to_string()),
+        ProbeOutcome::Unknown(why) => ("unknown".to_owned(), why.to_string()),
     };
     Probe {
         target: observation.target.to_string(),
         kind: observation.kind.name(),
         outcome,
         text,
-        took_ms: u64::try_from(observation.at.since(observation.sent).as_millis()).unwrap_or(u64::MAX),
+        took_ms: u64::try_from(observation.finished_at.since(observation.sent_at).as_millis()).unwrap_or(u64::MAX),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib_engine::status::Status;
+use defib_engine::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
 
 /// The figures of one node.
@@ -43,9 +43,9 @@ pub struct Figures {
 }
 
 /// The figures of every node.
-pub(super) fn of(status: &Status) -> BTreeMap<String, Figures> {
+pub(super) fn of(status: &ClusterStatus) -> BTreeMap<String, Figures> {
     let ms = |duration: Option<Duration>| duration.map(|duration| duration.as_secs_f64() * 1000.0);
-    let figures = status.figures.iter().map(|(node, one)| {
+    let figures = status.node_metrics.iter().map(|(node, one)| {
         let figures = Figures {
             fsync_p50_ms: ms(one.fsync_p50),
             fsync_p99_ms: ms(one.fsync_p99),
@@ -59,9 +59,9 @@ pub(super) fn of(status: &Status) -> BTreeMap<String, Figures> {
             memory_available_percent: one.memory_available_percent,
             load1: one.load1,
             clock_offset_ms: one.clock_offset_ms,
-            apiserver_took_ms: ms(one.apiserver_took),
+            apiserver_took_ms: ms(one.apiserver_latency),
             certificate_not_after_ms: one.certificate_not_after.map(|until| until.0),
-            vm: one.vm,
+            vm: one.vm_id,
         };
         (node.clone(), figures)
     });

@@ -7,11 +7,11 @@ mod doing;
 mod sentence;
 mod steps;
 
-use defib_engine::diagnosis::{self, Component, Ill, Rule};
-use defib_engine::finding::{Class, FindingKey};
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode};
+use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::incident::Incident;
 use defib_engine::observation::ProbeKind;
-use defib_engine::status::{Finding, Status};
+use defib_engine::status::{ClusterStatus, Finding};
 use serde::{Deserialize, Serialize};
 
 use super::level::Level;
@@ -103,7 +103,7 @@ const ALSO_MAX: usize = 2;
 
 /// The first lines about a cluster. If the cluster was never judged, they say so.
 #[must_use]
-pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
+pub fn headline(about: About<'_>, status: Option<&ClusterStatus>) -> Headline {
     let Some(status) = status else {
         return Headline {
             state: Level::Unknown,
@@ -128,7 +128,7 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
     let (cause, sure) = cause(status).unzip();
     let began = began(state, status);
     // The state counts from the end of the last outage. What changed since its trouble began is no suspect.
-    let ended = status.outage.and_then(|outage| outage.ended).filter(|_| state != Level::Outage);
+    let ended = status.outage.and_then(|outage| outage.ended_at).filter(|_| state != Level::Outage);
     Headline {
         state,
         sentence: sentence(about, state, status),
@@ -136,7 +136,7 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
         since_ms: began.map(|began| began.max(ended.map_or(began, |ended| ended.0))),
         outage: status
             .outage
-            .map(|outage| OutagePeriod { began_ms: outage.began.0, ended_ms: outage.ended.map(|at| at.0) }),
+            .map(|outage| OutagePeriod { began_ms: outage.started_at.0, ended_ms: outage.ended_at.map(|at| at.0) }),
         confirming: confirming(status).filter(|_| state == Level::Well),
         cause,
         sure: sure.map(|sure| sure.name().to_owned()),
@@ -152,59 +152,62 @@ pub fn headline(about: About<'_>, status: Option<&Status>) -> Headline {
 /// One finding in a sentence, with all nodes on which it is open.
 pub(super) fn title(alike: &[&FindingKey]) -> String {
     let nodes: Vec<&str> = alike.iter().filter_map(|key| key.subject.node()).map(String::as_str).collect();
-    let rule = alike.first().and_then(|key| diagnosis::rule(key.rule));
-    rule.map_or_else(String::new, |rule| rule.titled(&nodes))
+    let rule = alike.first().and_then(|key| diagnosis::find_rule(key.rule));
+    rule.map_or_else(String::new, |rule| rule.render_title(&nodes))
 }
 
 /// The pending fault of the lowest part, on all nodes that have it.
-fn confirming(status: &Status) -> Option<String> {
-    let first = status.pending.iter().min_by_key(|key| diagnosis::rule(key.rule).map(|rule| rule.part))?;
+fn confirming(status: &ClusterStatus) -> Option<String> {
+    let first = status.pending.iter().min_by_key(|key| diagnosis::find_rule(key.rule).map(|rule| rule.component))?;
     let alike: Vec<&FindingKey> = status.pending.iter().filter(|key| key.rule == first.rule).collect();
     Some(format!("defib is checking whether this lasts: {}.", title(&alike)))
 }
 
 /// The root of the worst incident; without an incident, the first risk.
-fn root(status: &Status) -> Option<&FindingKey> {
-    status.root().or_else(|| ranked_risks(status).first().map(|finding| &finding.key))
+fn root(status: &ClusterStatus) -> Option<&FindingKey> {
+    status.root_cause().or_else(|| ranked_risks(status).first().map(|finding| &finding.key))
 }
 
 /// The open risks. The title, the cause and the steps are all about the first one. Trouble of workers hits pods now, so
 /// it goes before a danger to the control plane. Then what is present goes first, and a reason before its symptom.
-fn ranked_risks(status: &Status) -> Vec<&Finding> {
-    let mut risks: Vec<&Finding> = status.findings.iter().filter(|finding| finding.class == Class::Risk).collect();
+fn ranked_risks(status: &ClusterStatus) -> Vec<&Finding> {
+    let mut risks: Vec<&Finding> = status.findings.iter().filter(|finding| finding.class == Severity::Risk).collect();
     risks.sort_by_key(|one| {
-        let theirs = diagnosis::rule(one.key.rule).filter(|rule| is_about_workers(rule));
+        let theirs = diagnosis::find_rule(one.key.rule).filter(|rule| is_about_workers(rule));
         // The map links no findings about workers, but lists the reasons first.
-        let place = theirs.and_then(|own| diagnosis::ALL.iter().position(|rule| rule.name == own.name));
+        let place = theirs.and_then(|own| diagnosis::ALL_RULES.iter().position(|rule| rule.name == own.name));
         // A weak control plane makes healthy workers flap.
         let hits_pods = theirs.is_some_and(|rule| rule.name != "nodes-flapping");
-        (!hits_pods, status.passing.contains(&one.key), !one.explained_by.is_empty(), place)
+        (!hits_pods, status.flapping_absent.contains(&one.key), !one.explained_by.is_empty(), place)
     });
     risks
 }
 
 /// A known fault of workers beside an incident. It explains why pods are affected, and its steps can wait.
-fn fault_of_workers(status: &Status) -> Option<String> {
-    let first = status.root().and(ranked_risks(status).into_iter().next())?;
-    let rule = diagnosis::rule(first.key.rule).filter(|rule| is_about_workers(rule) && rule.ill == Ill::Apart)?;
-    Some(rule.titled(&[]))
+fn fault_of_workers(status: &ClusterStatus) -> Option<String> {
+    let first = status.root_cause().and(ranked_risks(status).into_iter().next())?;
+    let rule = diagnosis::find_rule(first.key.rule)
+        .filter(|rule| is_about_workers(rule) && rule.failure_mode == FailureMode::Standalone)?;
+    Some(rule.render_title(&[]))
 }
 
-fn is_about_workers(rule: &Rule) -> bool {
-    rule.reads.contains(&ProbeKind::Workers)
+fn is_about_workers(rule: &DiagnosisRule) -> bool {
+    rule.probe_kinds.contains(&ProbeKind::Workers)
 }
 
 /// What must be repaired besides the root, by finding. Outages are left out: the first sentence already names them.
-fn others<'a>(status: &'a Status, root: &FindingKey) -> Vec<Vec<&'a FindingKey>> {
-    let causes = status.causes().filter(|one| one.class != Class::Outage && !follows(status, &one.key, root.rule));
+fn others<'a>(status: &'a ClusterStatus, root: &FindingKey) -> Vec<Vec<&'a FindingKey>> {
+    let causes = status
+        .independent_failures()
+        .filter(|one| one.class != Severity::Outage && !follows(status, &one.key, root.rule));
     // A kill frees memory, so that root is absent while what it killed is down.
-    let part = |key: &FindingKey| diagnosis::rule(key.rule).map(|rule| rule.part);
+    let part = |key: &FindingKey| diagnosis::find_rule(key.rule).map(|rule| rule.component);
     let killed = |node| {
         status.findings.iter().any(|one| part(&one.key) == Some(Component::ApiMemory) && one.key.subject == node)
     };
     let follows_kill = |key: &FindingKey| {
         part(root) == Some(Component::Memory)
-            && matches!(part(key), Some(Component::ApiMemory | Component::Api))
+            && matches!(part(key), Some(Component::ApiMemory | Component::Apiserver))
             && killed(key.subject.clone())
     };
     let causes = causes.filter(|one| !follows_kill(&one.key));
@@ -213,7 +216,7 @@ fn others<'a>(status: &'a Status, root: &FindingKey) -> Vec<Vec<&'a FindingKey>>
 }
 
 /// Whether the finding is the same as the root, on any node, or the root explains it.
-fn follows(status: &Status, key: &FindingKey, root: &str) -> bool {
+fn follows(status: &ClusterStatus, key: &FindingKey, root: &str) -> bool {
     let mut behind = vec![key];
     let mut next = 0;
     while let Some(key) = behind.get(next).copied() {
@@ -230,20 +233,20 @@ fn follows(status: &Status, key: &FindingKey, root: &str) -> bool {
 
 /// The begin of the trouble, Unix milliseconds: of the outage, or of the first loss in any incident, or of the first
 /// risk. None if the cluster is healthy.
-fn began(state: Level, status: &Status) -> Option<i64> {
+fn began(state: Level, status: &ClusterStatus) -> Option<i64> {
     let found = |key: &FindingKey| status.findings.iter().find(|finding| finding.key == *key);
     let first = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.since.0).min();
     if state == Level::Outage {
         // A status that was rebuilt from an older journal has only its findings.
-        return status.outage.map(|outage| outage.began).or(status.outage_evidence_since()).map(|began| began.0);
+        return status.outage.map(|outage| outage.started_at).or(status.outage_evidence_since()).map(|began| began.0);
     }
     // What is new after an action is an incident of its own, but the cluster has been unhealthy for longer.
     let began = |incident: &Incident| {
-        let opened = status.now.wall.before(status.now.mono.since(incident.opened)).0;
-        let lost = |finding: &&Finding| finding.class.hurts();
+        let opened = status.now.wall.before(status.now.mono.since(incident.opened_at)).0;
+        let lost = |finding: &&Finding| finding.class.is_failure();
         first(&mut incident.findings.iter().filter_map(found).filter(lost)).map(|since| since.min(opened))
     };
-    let risk = || first(&mut status.findings.iter().filter(|finding| finding.class == Class::Risk));
+    let risk = || first(&mut status.findings.iter().filter(|finding| finding.class == Severity::Risk));
     status.incidents.iter().filter_map(began).min().or_else(risk)
 }
 

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use defib_engine::diagnosis;
-use defib_engine::finding::{Class, Layer, Loss};
+use defib_engine::finding::{NodeLoss, Severity, StackLayer};
 use defib_engine::observation::NodeName;
-use defib_engine::status::Status;
+use defib_engine::status::ClusterStatus;
 use serde::{Deserialize, Serialize};
 
 /// The state of a cluster or a part of it. Of several findings, the greatest level is shown.
@@ -88,11 +88,11 @@ impl Level {
     /// The level of an open finding; none for advice, and for a rule that this program does not know.
     #[must_use]
     pub fn of_rule(rule: &str) -> Option<Level> {
-        match diagnosis::rule(rule)?.class {
-            Class::Outage => Some(Level::Outage),
-            Class::Degraded(_) => Some(Level::Degraded),
-            Class::Risk => Some(Level::Risk),
-            Class::Advice => None,
+        match diagnosis::find_rule(rule)?.class {
+            Severity::Outage => Some(Level::Outage),
+            Severity::Degraded(_) => Some(Level::Degraded),
+            Severity::Risk => Some(Level::Risk),
+            Severity::Advice => None,
         }
     }
 
@@ -101,19 +101,19 @@ impl Level {
     /// finding that comes and goes counts in full only while it is present. What is not configured does not make the
     /// state unknown, if defib monitors etcd or the API servers.
     #[must_use]
-    pub fn of(status: &Status) -> Level {
-        let unknown = status.unknown.iter().any(|one| one.class == Class::Outage && !one.is_not_configured())
-            || !status.monitors(Layer::Etcd) && !status.monitors(Layer::Apiserver);
-        if status.cut_off {
+    pub fn of(status: &ClusterStatus) -> Level {
+        let unknown = status.unknown.iter().any(|one| one.class == Severity::Outage && !one.is_not_configured())
+            || !status.monitors(StackLayer::Etcd) && !status.monitors(StackLayer::Apiserver);
+        if status.self_isolated {
             // defib's own network is broken, so its failed probes show nothing about the cluster.
             Level::Unknown
         } else if status.outage_evidence_since().is_some() {
             Level::Outage
         } else if unknown {
             Level::Unknown
-        } else if status.hurts() {
+        } else if status.has_failure() {
             Level::Degraded
-        } else if status.findings.iter().any(|finding| finding.class == Class::Risk) {
+        } else if status.findings.iter().any(|finding| finding.class == Severity::Risk) {
             Level::Risk
         } else {
             Level::Well
@@ -122,26 +122,26 @@ impl Level {
 }
 
 /// No node has a working API server.
-pub(super) fn no_api(status: &Status) -> bool {
+pub(super) fn no_api(status: &ClusterStatus) -> bool {
     apis_left(status) == Some(0)
 }
 
 /// How many nodes still have a working API server; none: no node has lost it.
-pub(super) fn apis_left(status: &Status) -> Option<usize> {
+pub(super) fn apis_left(status: &ClusterStatus) -> Option<usize> {
     let nodes = apis_lost(status);
-    (!nodes.is_empty()).then(|| status.figures.len().saturating_sub(nodes.len()))
+    (!nodes.is_empty()).then(|| status.node_metrics.len().saturating_sub(nodes.len()))
 }
 
 /// The nodes whose API server is lost.
-pub(super) fn apis_lost(status: &Status) -> BTreeSet<&NodeName> {
-    let lost = status.present().filter(|finding| finding.class == Class::Degraded(Loss::Api));
+pub(super) fn apis_lost(status: &ClusterStatus) -> BTreeSet<&NodeName> {
+    let lost = status.present_findings().filter(|finding| finding.class == Severity::Degraded(NodeLoss::Api));
     lost.filter_map(|finding| finding.key.subject.node()).collect()
 }
 
 /// Whether an API server is in an unknown state, and may be lost.
-pub(super) fn apis_unknown(status: &Status) -> bool {
+pub(super) fn apis_unknown(status: &ClusterStatus) -> bool {
     let lost = apis_lost(status);
-    let unknown = status.unknown.iter().filter(|one| one.class == Class::Degraded(Loss::Api));
+    let unknown = status.unknown.iter().filter(|one| one.class == Severity::Degraded(NodeLoss::Api));
     unknown.filter_map(|one| one.key.subject.node()).any(|node| !lost.contains(node))
 }
 
@@ -155,41 +155,41 @@ impl fmt::Display for Level {
 mod tests {
     use std::collections::BTreeMap;
 
-    use defib_engine::finding::{FindingKey, Subject};
+    use defib_engine::finding::{FindingKey, FindingSubject};
     use defib_engine::observation::ProbeKind;
     use defib_engine::reason::UnknownReason;
-    use defib_engine::status::{Figures, Finding, Unknown};
+    use defib_engine::status::{Finding, NodeMetrics, UnknownCondition};
 
     use super::*;
 
     /// Three nodes with these findings; an empty node name stands for the cluster.
-    fn cluster(open: &[(&'static str, &str)], unclear: &[&'static str]) -> Status {
+    fn cluster(open: &[(&'static str, &str)], unclear: &[&'static str]) -> ClusterStatus {
         let key = |rule, node: &str| FindingKey {
             rule,
-            subject: if node.is_empty() { Subject::Cluster } else { Subject::Node(node.to_owned()) },
+            subject: if node.is_empty() { FindingSubject::Cluster } else { FindingSubject::Node(node.to_owned()) },
         };
-        let class = |rule| diagnosis::rule(rule).expect("a rule").class;
+        let class = |rule| diagnosis::find_rule(rule).expect("a rule").class;
         let finding = |&(rule, node): &(&'static str, &str)| Finding {
             key: key(rule, node),
-            layer: Layer::Etcd,
+            layer: StackLayer::Etcd,
             class: class(rule),
             since: Default::default(),
             last_seen: None,
             text: String::new(),
             explained_by: Vec::new(),
         };
-        let unknown = |&rule: &&'static str| Unknown {
+        let unknown = |&rule: &&'static str| UnknownCondition {
             key: key(rule, ""),
-            layer: Layer::Etcd,
+            layer: StackLayer::Etcd,
             class: class(rule),
-            why: UnknownReason::NotSeen(ProbeKind::EtcdStatus),
+            reason: UnknownReason::NotObserved(ProbeKind::EtcdStatus),
         };
-        let nodes = ["cp1", "cp2", "cp3"].map(|node| (node.to_owned(), Figures::default()));
-        Status {
+        let nodes = ["cp1", "cp2", "cp3"].map(|node| (node.to_owned(), NodeMetrics::default()));
+        ClusterStatus {
             findings: open.iter().map(finding).collect(),
             unknown: unclear.iter().map(unknown).collect(),
-            figures: BTreeMap::from(nodes),
-            ..Status::default()
+            node_metrics: BTreeMap::from(nodes),
+            ..ClusterStatus::default()
         }
     }
 
@@ -217,9 +217,9 @@ mod tests {
     fn an_outage_that_comes_and_goes_counts_while_it_is_there() {
         let mut status = cluster(&[("etcd-quorum-lost", ""), ("apiserver-down", "cp1")], &[]);
         assert_eq!(Level::of(&status), Level::Outage);
-        let cut_off = Status { cut_off: true, ..status.clone() };
+        let cut_off = ClusterStatus { self_isolated: true, ..status.clone() };
         assert_eq!(Level::of(&cut_off), Level::Unknown, "it fails on our side");
-        status.passing.insert(status.findings[0].key.clone());
+        status.flapping_absent.insert(status.findings[0].key.clone());
         assert_eq!(Level::of(&status), Level::Degraded);
     }
 

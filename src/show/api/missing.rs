@@ -1,6 +1,6 @@
 //! What defib could do with credentials that the configuration does not name.
 
-use defib_engine::observation::Needs;
+use defib_engine::observation::ProbeRequirement;
 use serde::Serialize;
 
 /// A credential that is not configured.
@@ -12,13 +12,19 @@ pub struct Missing {
     pub adds: &'static str,
 }
 
-const ALL: [(Needs, Missing); 3] = [
-    (Needs::Kubernetes, Missing { credential: "kubernetes", adds: "whether each API server is ready" }),
-    (Needs::Etcd, Missing { credential: "etcd", adds: "etcd's quorum first hand, its disks, and snapshots" }),
-    (Needs::Talos, Missing { credential: "talos", adds: "why an API server ended, and the right to repair" }),
+const ALL: [(ProbeRequirement, Missing); 3] = [
+    (ProbeRequirement::Kubernetes, Missing { credential: "kubernetes", adds: "whether each API server is ready" }),
+    (
+        ProbeRequirement::Etcd,
+        Missing { credential: "etcd", adds: "etcd's quorum first hand, its disks, and snapshots" },
+    ),
+    (
+        ProbeRequirement::Talos,
+        Missing { credential: "talos", adds: "why an API server ended, and the right to repair" },
+    ),
 ];
 
 /// The credentials that are not configured, the most useful first.
-pub fn missing(gives: impl Fn(Needs) -> bool) -> Vec<Missing> {
+pub fn missing(gives: impl Fn(ProbeRequirement) -> bool) -> Vec<Missing> {
     ALL.into_iter().filter(|(needs, _)| !gives(*needs)).map(|(_, missing)| missing).collect()
 }

@@ -3,11 +3,11 @@
 //! It is made from `Status`, observations and journal rows, never the other way round. [`State`] is the state of a
 //! cluster on every screen, [`Check`] adds what one look has, [`Answer`] is a daemon's answer to a command.
 
+use defib_engine::blocker::{Blocker, UnblockCondition};
 use defib_engine::finding::FindingKey;
-use defib_engine::hold::{Hold, Lift};
 use defib_engine::reason as engine;
-use defib_engine::status::Decision;
-use defib_engine::time::Tick;
+use defib_engine::status::PlaybookDecision;
+use defib_engine::time::MonotonicTime;
 use defib_journal::body;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -174,55 +174,61 @@ pub enum LiftedBy {
     Person,
 }
 
-impl From<&Lift> for LiftedBy {
-    fn from(lift: &Lift) -> LiftedBy {
+impl From<&UnblockCondition> for LiftedBy {
+    fn from(lift: &UnblockCondition) -> LiftedBy {
         match lift {
-            Lift::At(_) => LiftedBy::Time,
-            Lift::Clears(_) | Lift::Fresh(_) | Lift::RunEnds | Lift::Journal | Lift::Patient | Lift::Elsewhere => {
-                LiftedBy::Change
-            }
-            Lift::Person | Lift::Mode | Lift::Approval | Lift::Ack | Lift::Configured(_) | Lift::Armed => {
-                LiftedBy::Person
-            }
+            UnblockCondition::At(_) => LiftedBy::Time,
+            UnblockCondition::FindingCloses(_)
+            | UnblockCondition::FreshProbe(_)
+            | UnblockCondition::RunEnds
+            | UnblockCondition::JournalWritable
+            | UnblockCondition::NodeStateChange
+            | UnblockCondition::NotApplicable => LiftedBy::Change,
+            UnblockCondition::OperatorChange
+            | UnblockCondition::ModeChange
+            | UnblockCondition::Approval
+            | UnblockCondition::Ack
+            | UnblockCondition::ProbeConfigured(_)
+            | UnblockCondition::PlaybookAllowed => LiftedBy::Person,
         }
     }
 }
 
-fn unknown(unknown: &defib_engine::status::Unknown) -> Unknown {
+fn unknown(unknown: &defib_engine::status::UnknownCondition) -> Unknown {
     Unknown {
         key: Named::from(&unknown.key),
         layer: unknown.layer.name().to_owned(),
         class: unknown.class.name().to_owned(),
-        why: unknown.why.to_string(),
-        reason: (&unknown.why).into(),
+        why: unknown.reason.to_string(),
+        reason: (&unknown.reason).into(),
     }
 }
 
-fn plan(decision: &Decision, now: Tick) -> Plan {
-    let passed = decision.judgement.passed.iter();
+fn plan(decision: &PlaybookDecision, now: MonotonicTime) -> Plan {
+    let passed = decision.check_results.passed.iter();
     Plan {
         playbook: decision.playbook.clone(),
         node: decision.node.clone(),
-        would: decision.would(),
+        would: decision.would_run(),
         aside: false,
-        unproven: !decision.proof.suffices(),
+        unproven: !decision.proof.is_sufficient(),
         passed: passed.map(check_passed).collect(),
-        holds: decision.judgement.holds.iter().map(|one| hold(one, now)).collect(),
+        holds: decision.check_results.blockers.iter().map(|one| hold(one, now)).collect(),
     }
 }
 
-fn check_passed((check, why): &(&'static str, engine::Reason)) -> CheckText {
+fn check_passed((check, why): &(&'static str, engine::ReasonMessage)) -> CheckText {
     CheckText { check: (*check).to_owned(), text: why.to_string(), figures: reason::figures(why) }
 }
 
-fn hold(hold: &Hold, now: Tick) -> HoldText {
+fn hold(hold: &Blocker, now: MonotonicTime) -> HoldText {
     HoldText {
         check: hold.check.to_owned(),
         text: hold.reason.to_string(),
         figures: reason::figures(&hold.reason),
-        lifts: hold.lifts.describe(now),
-        lifted_by: (&hold.lifts).into(),
-        until: Until::of(&hold.lifts, now),
+        lifts: hold.unblock_condition.describe(now),
+        lifted_by: (&hold.unblock_condition).into(),
+        until: Until::of(&hold.unblock_condition, now),
     }
 }
 

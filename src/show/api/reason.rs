@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use defib_engine::hold::Lift;
+use defib_engine::blocker::UnblockCondition;
 use defib_engine::observation::ProbeKind;
-use defib_engine::reason::{Figure, Reason, UnknownReason};
-use defib_engine::time::Tick;
+use defib_engine::reason::{MessageValue, ReasonMessage, UnknownReason};
+use defib_engine::time::MonotonicTime;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -102,26 +102,28 @@ impl From<&UnknownReason> for NotKnown {
     fn from(why: &UnknownReason) -> NotKnown {
         let name = |probe: &ProbeKind| probe.name().to_owned();
         match why {
-            UnknownReason::NotAsked(probe) => NotKnown::NotAsked { probe: name(probe), text: None },
-            UnknownReason::OurSide { probe, why: cause } if why.not_asked().is_some() => {
+            UnknownReason::NotConfigured(probe) => NotKnown::NotAsked { probe: name(probe), text: None },
+            UnknownReason::ObserverSide { probe, cause } if why.unconfigured_probe().is_some() => {
                 NotKnown::NotAsked { probe: name(probe), text: Some(cause.to_string()) }
             }
-            UnknownReason::NotSeen(probe) => NotKnown::NotSeen { probe: name(probe) },
+            UnknownReason::NotObserved(probe) => NotKnown::NotSeen { probe: name(probe) },
             UnknownReason::Stale { probe, age } => {
                 NotKnown::Stale { probe: name(probe), age_ms: ms(*age), limit_ms: ms(probe.max_age()) }
             }
-            UnknownReason::OurSide { probe, why } => NotKnown::OurSide { probe: name(probe), text: why.to_string() },
+            UnknownReason::ObserverSide { probe, cause: why } => {
+                NotKnown::OurSide { probe: name(probe), text: why.to_string() }
+            }
             UnknownReason::Failed { probe, failure } => {
                 let (failure, text) = (failure.name().to_owned(), failure.to_string());
                 NotKnown::Failed { probe: name(probe), failure, text }
             }
-            UnknownReason::OneLook(probe) => NotKnown::OneLook { probe: name(probe) },
-            UnknownReason::Early(_) => NotKnown::Early,
-            UnknownReason::Lacks(probe, what) => NotKnown::Lacks { probe: name(probe), figures: figures(what) },
-            UnknownReason::Of(node, why) => {
+            UnknownReason::SingleSample(probe) => NotKnown::OneLook { probe: name(probe) },
+            UnknownReason::Pending(_) => NotKnown::Early,
+            UnknownReason::MissingData(probe, what) => NotKnown::Lacks { probe: name(probe), figures: figures(what) },
+            UnknownReason::OnNode(node, why) => {
                 NotKnown::OfNode { node: node.clone(), reason: Box::new(why.as_ref().into()) }
             }
-            UnknownReason::Untold(what) => NotKnown::Untold { figures: figures(what) },
+            UnknownReason::Undetermined(what) => NotKnown::Untold { figures: figures(what) },
         }
     }
 }
@@ -173,35 +175,35 @@ pub enum Until {
 }
 
 impl Until {
-    /// Converts a `Lift`. Times are relative to `now`.
-    pub(super) fn of(lifts: &Lift, now: Tick) -> Until {
+    /// Converts a `UnblockCondition`. Times are relative to `now`.
+    pub(super) fn of(lifts: &UnblockCondition, now: MonotonicTime) -> Until {
         match lifts {
-            Lift::At(tick) => Until::Time { in_ms: ms(tick.since(now)) },
-            Lift::Clears(finding) => Until::Clears { finding: (*finding).to_owned() },
-            Lift::Fresh(probe) => Until::Answer { probe: probe.name().to_owned() },
-            Lift::Configured(probe) => Until::Configured { probe: probe.name().to_owned() },
-            Lift::RunEnds => Until::RunEnds,
-            Lift::Journal => Until::Journal,
-            Lift::Person | Lift::Mode => Until::Person,
-            Lift::Approval => Until::Approval,
-            Lift::Ack => Until::Acknowledgement,
-            Lift::Patient => Until::NodeChanges,
-            Lift::Elsewhere => Until::AnotherNode,
-            Lift::Armed => Until::Armed,
+            UnblockCondition::At(tick) => Until::Time { in_ms: ms(tick.since(now)) },
+            UnblockCondition::FindingCloses(finding) => Until::Clears { finding: (*finding).to_owned() },
+            UnblockCondition::FreshProbe(probe) => Until::Answer { probe: probe.name().to_owned() },
+            UnblockCondition::ProbeConfigured(probe) => Until::Configured { probe: probe.name().to_owned() },
+            UnblockCondition::RunEnds => Until::RunEnds,
+            UnblockCondition::JournalWritable => Until::Journal,
+            UnblockCondition::OperatorChange | UnblockCondition::ModeChange => Until::Person,
+            UnblockCondition::Approval => Until::Approval,
+            UnblockCondition::Ack => Until::Acknowledgement,
+            UnblockCondition::NodeStateChange => Until::NodeChanges,
+            UnblockCondition::NotApplicable => Until::AnotherNode,
+            UnblockCondition::PlaybookAllowed => Until::Armed,
         }
     }
 }
 
 /// The figures in a reason, by name.
-pub(super) fn figures(reason: &Reason) -> Value {
-    let named = |(name, figure): (&str, &Figure)| match figure {
-        Figure::Text(text) => (name.to_owned(), json!(text)),
-        Figure::Count(count) => (name.to_owned(), json!(count)),
-        Figure::Time(time) => (format!("{name}_ms"), json!(ms(*time))),
-        Figure::Unknown(why) => (name.to_owned(), json!(NotKnown::from(why))),
-        Figure::Reasons(_, reasons) => (name.to_owned(), reasons.iter().map(figures).collect()),
+pub(super) fn figures(reason: &ReasonMessage) -> Value {
+    let named = |(name, figure): (&str, &MessageValue)| match figure {
+        MessageValue::Text(text) => (name.to_owned(), json!(text)),
+        MessageValue::Count(count) => (name.to_owned(), json!(count)),
+        MessageValue::Time(time) => (format!("{name}_ms"), json!(ms(*time))),
+        MessageValue::Unknown(why) => (name.to_owned(), json!(NotKnown::from(why))),
+        MessageValue::Reasons(_, reasons) => (name.to_owned(), reasons.iter().map(figures).collect()),
     };
-    Value::Object(reason.figures().map(named).collect::<Map<_, _>>())
+    Value::Object(reason.values().map(named).collect::<Map<_, _>>())
 }
 
 fn ms(time: Duration) -> u64 {
@@ -210,28 +212,28 @@ fn ms(time: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::Failure;
+    use defib_engine::observation::ProbeFailure;
 
     use super::*;
 
     #[test]
     fn programs_get_figures_and_no_sentence() {
         let stale = UnknownReason::Stale { probe: ProbeKind::EtcdStatus, age: Duration::from_millis(61_500) };
-        let of = json!(NotKnown::from(&stale.of(&"cp1".to_owned())));
+        let of = json!(NotKnown::from(&stale.on_node(&"cp1".to_owned())));
         assert_eq!(of["kind"], "of-node");
         assert_eq!((&of["reason"]["probe"], &of["reason"]["age_ms"]), (&json!("etcd.status"), &json!(61_500)));
-        let failed = UnknownReason::Failed { probe: ProbeKind::Vip, failure: Failure::Refused };
-        let said = Reason::new(
+        let failed = UnknownReason::Failed { probe: ProbeKind::Vip, failure: ProbeFailure::Refused };
+        let said = ReasonMessage::new(
             "{node} waits {left}: {why}",
             vec![
-                ("node", Figure::Text("cp1".to_owned())),
-                ("left", Figure::Time(Duration::from_secs(2))),
-                ("why", Figure::Unknown(failed)),
+                ("node", MessageValue::Text("cp1".to_owned())),
+                ("left", MessageValue::Time(Duration::from_secs(2))),
+                ("why", MessageValue::Unknown(failed)),
             ],
         );
         let why = json!({ "kind": "failed", "probe": "vip", "failure": "refused", "text": "connection refused" });
         assert_eq!(figures(&said), json!({ "node": "cp1", "left_ms": 2_000, "why": why }));
-        let until = json!(Until::of(&Lift::At(Tick(1_500)), Tick(500)));
+        let until = json!(Until::of(&UnblockCondition::At(MonotonicTime(1_500)), MonotonicTime(500)));
         assert_eq!(until, json!({ "kind": "time", "in_ms": 1_000 }));
         let later: Until = serde_json::from_value(json!({ "kind": "moon-is-full", "in_ms": 5 })).unwrap();
         assert_eq!(later, Until::Other);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use defib_engine::restoration::{self, Source};
+use defib_engine::restoration::{self, EtcdCopySource};
 use serde::{Deserialize, Serialize};
 
 /// How an operator would restore etcd.
@@ -47,19 +47,19 @@ pub struct Typed {
 
 /// `addresses` are those of the nodes, by name. The commands differ if the machines do not run `talos`.
 #[must_use]
-pub(crate) fn made(plan: &restoration::Restoration, addresses: &BTreeMap<&str, &str>, talos: bool) -> Restoration {
-    let copy = |copy: &restoration::Copy| Copy {
+pub(crate) fn made(plan: &restoration::EtcdRestorePlan, addresses: &BTreeMap<&str, &str>, talos: bool) -> Restoration {
+    let copy = |copy: &restoration::EtcdDataCopy| Copy {
         node: copy.node.clone(),
-        index: copy.told.map(|(index, _)| index),
-        heard_ms: copy.told.map(|(_, at)| at.0),
+        index: copy.last_index.map(|(index, _)| index),
+        heard_ms: copy.last_index.map(|(_, at)| at.0),
         source: copy.source.name().to_owned(),
     };
-    let best = plan.from.as_ref().ok().and_then(|from| plan.copies.iter().find(|copy| copy.node == *from));
+    let best = plan.restore_from.as_ref().ok().and_then(|from| plan.copies.iter().find(|copy| copy.node == *from));
     Restoration {
         first: first(plan),
         copies: plan.copies.iter().map(copy).collect(),
         from: best.map(|best| best.node.clone()),
-        refused: plan.from.as_ref().err().cloned(),
+        refused: plan.restore_from.as_ref().err().cloned(),
         commands: match best {
             Some(best) if talos => commands(best, &plan.copies, addresses),
             Some(best) => by_hand(best),
@@ -68,27 +68,31 @@ pub(crate) fn made(plan: &restoration::Restoration, addresses: &BTreeMap<&str, &
     }
 }
 
-fn first(plan: &restoration::Restoration) -> String {
-    let which = match (plan.missing, plan.mute.len()) {
+fn first(plan: &restoration::EtcdRestorePlan) -> String {
+    let which = match (plan.missing_voters, plan.unresponsive.len()) {
         (missing, all) if missing > all => "the voters that defib.yaml does not name".to_owned(),
-        (missing, all) if missing == all => plan.mute.join(" and "),
-        (1, _) => format!("{}; one is enough", plan.mute.join(" or ")),
-        (missing, _) => format!("{missing} of {}", plan.mute.join(", ")),
+        (missing, all) if missing == all => plan.unresponsive.join(" and "),
+        (1, _) => format!("{}; one is enough", plan.unresponsive.join(" or ")),
+        (missing, _) => format!("{missing} of {}", plan.unresponsive.join(", ")),
     };
     format!("Repair {which}. Then etcd recovers by itself and loses nothing.")
 }
 
-fn commands(best: &restoration::Copy, copies: &[restoration::Copy], addresses: &BTreeMap<&str, &str>) -> Vec<Typed> {
+fn commands(
+    best: &restoration::EtcdDataCopy,
+    copies: &[restoration::EtcdDataCopy],
+    addresses: &BTreeMap<&str, &str>,
+) -> Vec<Typed> {
     let address = |node: &str| addresses.get(node).copied().unwrap_or(node).to_owned();
     let own = address(&best.node);
     let all: Vec<String> = copies.iter().map(|copy| address(&copy.node)).collect();
     let typed = |purpose: String, command: String| Typed { purpose, command };
-    let keep = |copy: &restoration::Copy| {
+    let keep = |copy: &restoration::EtcdDataCopy| {
         let (node, address) = (&copy.node, address(&copy.node));
         let command = match copy.source {
-            Source::Nowhere => return None,
-            Source::Member => format!("talosctl -n {address} -e {address} etcd snapshot ./etcd-{node}.db"),
-            Source::Machine => {
+            EtcdCopySource::Unavailable => return None,
+            EtcdCopySource::Member => format!("talosctl -n {address} -e {address} etcd snapshot ./etcd-{node}.db"),
+            EtcdCopySource::Machine => {
                 format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > ./etcd-{node}.db")
             }
         };
@@ -96,7 +100,7 @@ fn commands(best: &restoration::Copy, copies: &[restoration::Copy], addresses: &
         Some(typed(purpose, command))
     };
     // A database that was copied as a file has no hash to check.
-    let unchecked = if best.source == Source::Member { "" } else { " --recover-skip-hash-check" };
+    let unchecked = if best.source == EtcdCopySource::Member { "" } else { " --recover-skip-hash-check" };
     let mut typed_all: Vec<Typed> = copies.iter().filter_map(keep).collect();
     let list = all.join(",");
     typed_all.push(typed(
@@ -122,9 +126,9 @@ fn commands(best: &restoration::Copy, copies: &[restoration::Copy], addresses: &
 }
 
 /// For clusters without Talos: defib does not know how their etcd members are started.
-fn by_hand(best: &restoration::Copy) -> Vec<Typed> {
+fn by_hand(best: &restoration::EtcdDataCopy) -> Vec<Typed> {
     let node = &best.node;
-    if best.source != Source::Member {
+    if best.source != EtcdCopySource::Member {
         let purpose = format!("on {node}, as root: save its data. docs/kubeadm.md has the steps that follow");
         return vec![Typed { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }];
     }
@@ -177,28 +181,28 @@ mod tests {
 
     use super::*;
 
-    fn plan(from: Result<&str, &str>, source: Source) -> restoration::Restoration {
-        let copy = |node: &str, index, source| restoration::Copy {
+    fn plan(from: Result<&str, &str>, source: EtcdCopySource) -> restoration::EtcdRestorePlan {
+        let copy = |node: &str, index, source| restoration::EtcdDataCopy {
             node: node.to_owned(),
-            told: Some((index, UnixMs(1_000))),
+            last_index: Some((index, UnixMs(1_000))),
             source,
         };
-        restoration::Restoration {
-            missing: 1,
-            mute: vec!["cp2".to_owned(), "cp3".to_owned()],
+        restoration::EtcdRestorePlan {
+            missing_voters: 1,
+            unresponsive: vec!["cp2".to_owned(), "cp3".to_owned()],
             copies: vec![
                 copy("cp1", 1_200, source),
-                copy("cp2", 1_100, Source::Machine),
-                copy("cp3", 900, Source::Nowhere),
+                copy("cp2", 1_100, EtcdCopySource::Machine),
+                copy("cp3", 900, EtcdCopySource::Unavailable),
             ],
-            from: from.map(str::to_owned).map_err(str::to_owned),
+            restore_from: from.map(str::to_owned).map_err(str::to_owned),
         }
     }
 
     #[test]
     fn every_machine_is_named_by_its_address_and_the_data_is_kept_before_any_is_erased() {
         let addresses = BTreeMap::from([("cp1", "192.0.2.11"), ("cp2", "192.0.2.12"), ("cp3", "192.0.2.13")]);
-        let whole = made(&plan(Ok("cp1"), Source::Member), &addresses, true);
+        let whole = made(&plan(Ok("cp1"), EtcdCopySource::Member), &addresses, true);
         let typed: Vec<_> = whole.commands.iter().map(|typed| typed.command.as_str()).collect();
         let erase = |node: u8| {
             format!(
@@ -219,18 +223,18 @@ mod tests {
         assert!(whole.first.starts_with("Repair cp2 or cp3; one is enough."), "{}", whole.first);
         assert!(whole.commands.iter().filter(|typed| typed.purpose.starts_with("ERASES")).count() == 3);
 
-        let file = made(&plan(Ok("cp1"), Source::Machine), &addresses, true);
+        let file = made(&plan(Ok("cp1"), EtcdCopySource::Machine), &addresses, true);
         assert!(file.commands[0].command.contains("read /var/lib/etcd/member/snap/db > ./etcd-cp1.db"));
         assert!(file.commands[7].command.ends_with(" --recover-skip-hash-check"));
 
-        let elsewhere = made(&plan(Ok("cp1"), Source::Member), &addresses, false);
+        let elsewhere = made(&plan(Ok("cp1"), EtcdCopySource::Member), &addresses, false);
         assert_eq!(elsewhere.commands[0].command, "defib snapshot --node cp1 ./etcd-cp1.db");
         assert!(elsewhere.commands.iter().all(|typed| !typed.command.contains("talosctl")));
     }
 
     #[test]
     fn nothing_is_to_be_typed_where_no_copy_is_named() {
-        let refused = made(&plan(Err("the copy of cp2 may be newer"), Source::Member), &BTreeMap::new(), true);
+        let refused = made(&plan(Err("the copy of cp2 may be newer"), EtcdCopySource::Member), &BTreeMap::new(), true);
         assert_eq!((refused.commands.len(), refused.from.as_deref()), (0, None));
         let lines = refused.lines(|_| "03:12".to_owned()).join("\n");
         assert!(lines.contains("Do not restore etcd now: the copy of cp2 may be newer."), "{lines}");

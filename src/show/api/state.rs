@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use defib_engine::ledger::LimitUse;
-use defib_engine::settings::Mode;
-use defib_engine::status::{Finding, Status};
-use defib_engine::time::{Now, Tick};
+use defib_engine::ledger::LimitUsage;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::{ClusterStatus, Finding};
+use defib_engine::time::{ClockReading, MonotonicTime};
 pub use defib_journal::body::Pause;
 use defib_journal::{Body, NewRecord, RECORD_VERSION, Seen, body};
 use serde::{Deserialize, Serialize};
@@ -268,7 +268,7 @@ pub struct Route {
 
 impl Route {
     /// The route as the engine judges it.
-    pub(super) fn of(about: About<'_>, route: &defib_engine::route::Route) -> Route {
+    pub(super) fn of(about: About<'_>, route: &defib_engine::route::ApiRoute) -> Route {
         let server = |node: &String| {
             let place = about.watched.nodes.iter().position(|name| name == node)?;
             about.watched.servers.get(place).map(|server| format!("https://{server}"))
@@ -318,7 +318,7 @@ pub struct Frame {
     /// The cluster is a model.
     pub model: bool,
     /// The mode of the whole program.
-    pub mode: Mode,
+    pub mode: OperatingMode,
     /// Why the daemon has no journal.
     pub without_journal: Option<String>,
     /// When the cluster was judged, Unix milliseconds.
@@ -326,12 +326,12 @@ pub struct Frame {
     /// How long ago that was.
     pub age_ms: u64,
     /// The engine's time now.
-    pub now: Tick,
+    pub now: MonotonicTime,
 }
 
 impl Frame {
     /// The frame of a state at this time that no daemon shows.
-    pub fn of(about: About<'_>, now: Now) -> Frame {
+    pub fn of(about: About<'_>, now: ClockReading) -> Frame {
         let (watched, mode) = (about.watched.clone(), about.mode);
         Frame { watched, mode, as_of_ms: now.wall.0, now: now.mono, ..Frame::default() }
     }
@@ -342,11 +342,11 @@ const STALE_MS: u64 = 5_000;
 
 /// What is known of a cluster. A cluster that was never judged is unknown.
 #[must_use]
-pub fn state(frame: Frame, status: Option<&Status>) -> State {
+pub fn state(frame: Frame, status: Option<&ClusterStatus>) -> State {
     let judged = status.is_some();
     let about = frame.watched.about(frame.mode);
     let mut headline = headline(about, status);
-    let unjudged = Status::default();
+    let unjudged = ClusterStatus::default();
     let status = status.unwrap_or(&unjudged);
     let stale = frame.age_ms > STALE_MS;
     if stale && judged && headline.state != Level::Outage {
@@ -364,17 +364,17 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
         text: finding.evidence(status.now).into_owned(),
         next: super::headline::steps_of(about, status, finding),
         explained_by: finding.explained_by.iter().map(Named::from).collect(),
-        passing: status.passing.contains(&finding.key),
+        passing: status.flapping_absent.contains(&finding.key),
     };
     let findings = findings.into_iter().map(open).collect();
     let names = frame.watched.nodes.iter().map(String::as_str);
     let addresses = names.zip(frame.watched.addresses.iter().map(String::as_str)).collect();
-    let restoration = status.restoration.as_ref().map(|plan| made(plan, &addresses, frame.watched.talos));
+    let restoration = status.restore_plan.as_ref().map(|plan| made(plan, &addresses, frame.watched.talos));
     let proposal = status.proposal.as_ref().map(|one| Proposed {
         run: one.run.clone(),
         playbook: one.playbook.clone(),
         node: one.node.clone(),
-        until_ms: one.until.0,
+        until_ms: one.expires_at.0,
         approved_by: about.command(&format!("defib approve {}", one.run)),
     });
     let harm = status.harm.as_ref().map(|harm| Harm {
@@ -382,7 +382,7 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
         playbook: harm.playbook.clone(),
         node: harm.node.clone(),
         text: harm.loss.to_string(),
-        acknowledged_by: harm.acknowledged_by(&frame.watched.name),
+        acknowledged_by: harm.ack_command(&frame.watched.name),
     });
     let (route, vip) = (Route::of(about, &status.route), frame.watched.endpoint(status));
     State {
@@ -399,16 +399,16 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
         armed: frame.watched.armed,
         limits: if frame.without_journal.is_some() { Vec::new() } else { limits(status, frame.now) },
         without_journal: frame.without_journal,
-        only_observed: status.unread.as_ref().map(ToString::to_string),
-        cut_off: status.cut_off,
-        root: status.root().map(Named::from),
+        only_observed: status.unreadable_credentials.as_ref().map(ToString::to_string),
+        cut_off: status.self_isolated,
+        root: status.root_cause().map(Named::from),
         incidents: status
             .incidents
             .iter()
             .map(|incident| Chain {
                 incident: incident.id.clone(),
                 root: Named::from(&incident.root),
-                again: incident.again(),
+                again: incident.describe_recurrence(),
                 findings: incident.findings.iter().map(Named::from).collect(),
             })
             .collect(),
@@ -422,7 +422,7 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
             playbook: run.playbook.clone(),
             node: run.node.clone(),
             phase: super::headline::phase(run),
-            repairs: run.repairs,
+            repairs: run.modifies_node,
         }),
         proposal,
         restoration,
@@ -433,7 +433,7 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
             .iter()
             .map(|pause| Pause {
                 kind: pause.kind.name().to_owned(),
-                holds: pause.holds.to_string(),
+                holds: pause.blocks_from.to_string(),
                 by: pause.by.clone(),
                 reason: pause.reason.clone(),
                 since_ms: pause.since.0,
@@ -443,20 +443,20 @@ pub fn state(frame: Frame, status: Option<&Status>) -> State {
         vip,
         vip_holder: status.vip_holder.clone(),
         route,
-        journal_answers: judged && status.store_answers,
+        journal_answers: judged && status.journal_available,
         source: Source::Daemon,
     }
     .with_verdict()
 }
 
-fn limits(status: &Status, now: Tick) -> Vec<Limit> {
-    let limit = |one: &LimitUse| Limit {
+fn limits(status: &ClusterStatus, now: MonotonicTime) -> Vec<Limit> {
+    let limit = |one: &LimitUsage| Limit {
         playbook: one.playbook.clone(),
         scope: one.subject.to_string(),
         used: one.used,
-        of: one.of,
+        of: one.max_runs,
         window_s: one.window.as_secs(),
-        room_in_ms: one.room_at.map(|at| u64::try_from(at.since(now).as_millis()).unwrap_or(u64::MAX)),
+        room_in_ms: one.available_at.map(|at| u64::try_from(at.since(now).as_millis()).unwrap_or(u64::MAX)),
         exhausted: one.exhausted,
     };
     status.limits.iter().map(limit).collect()

@@ -1,8 +1,8 @@
 //! The facts about a watched cluster that come from its configuration.
 
-use defib_engine::diagnosis::Place;
-use defib_engine::settings::Mode;
-use defib_engine::status::Status;
+use defib_engine::diagnosis::TemplateVars;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::ClusterStatus;
 
 /// The facts about a watched cluster that its configuration fixes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,26 +35,26 @@ impl Watched {
     }
 
     /// What the configuration says of a rule's placeholders. `addresses`: all of them, with commas.
-    pub(crate) fn place<'a>(&'a self, node: Option<&'a str>, addresses: &'a str) -> Place<'a> {
-        Place {
+    pub(crate) fn place<'a>(&'a self, node: Option<&'a str>, addresses: &'a str) -> TemplateVars<'a> {
+        TemplateVars {
             node,
             address: node.and_then(|node| self.address(node)),
             addresses: Some(addresses).filter(|all| !all.is_empty()),
             port: self.servers.first().and_then(|server| split_port(server).1),
             vip: self.vip.as_deref().map(|vip| split_port(vip).0),
             vip_port: self.vip.as_deref().and_then(|vip| split_port(vip).1),
-            ..Place::default()
+            ..TemplateVars::default()
         }
     }
 
     /// The control plane endpoint with the port that defib probes.
-    pub(super) fn endpoint(&self, status: &Status) -> Option<String> {
+    pub(super) fn endpoint(&self, status: &ClusterStatus) -> Option<String> {
         let vip = self.vip.as_deref()?;
         Some(status.load_balancer_port.map_or_else(|| vip.to_owned(), |port| format!("{}:{port}", split_port(vip).0)))
     }
 
     /// The cluster with the program's mode: texts depend on both.
-    pub fn about(&self, mode: Mode) -> About<'_> {
+    pub fn about(&self, mode: OperatingMode) -> About<'_> {
         About { watched: self, mode }
     }
 }
@@ -67,7 +67,7 @@ fn split_port(address: &str) -> (&str, Option<u16>) {
 #[derive(Clone, Copy, Debug)]
 pub struct About<'a> {
     pub(crate) watched: &'a Watched,
-    pub mode: Mode,
+    pub mode: OperatingMode,
 }
 
 /// The commands that are about one cluster. With several clusters they need its name.
@@ -98,7 +98,7 @@ mod tests {
     fn commands_work_as_typed_where_several_clusters_are_watched() {
         let one = Watched { name: "prod".to_owned(), ..Watched::default() };
         let several = Watched { beside: true, ..one.clone() };
-        let typed = |watched: &Watched, text: &str| watched.about(Mode::Ask).typed(text);
+        let typed = |watched: &Watched, text: &str| watched.about(OperatingMode::Ask).typed(text);
         assert_eq!(
             typed(&several, "Run `defib snapshot`, or `defib check`."),
             "Run `defib snapshot --cluster prod`, or `defib check`."

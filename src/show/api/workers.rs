@@ -1,6 +1,6 @@
 //! The workers of a cluster, as every screen shows them.
 
-use defib_engine::observation::{self, Worker};
+use defib_engine::observation::{self, WorkerNode};
 use serde::{Deserialize, Serialize};
 
 /// How many workers a line names.
@@ -21,14 +21,14 @@ pub struct Workers {
 
 impl Workers {
     /// `None`: there are none, or defib may not see them.
-    pub(super) fn of(workers: &observation::Workers) -> Option<Workers> {
-        let all = workers.all.filter(|all| *all > 0)?;
-        let name = |worker: &Worker| worker.name.clone();
+    pub(super) fn of(workers: &observation::WorkerPool) -> Option<Workers> {
+        let all = workers.total.filter(|all| *all > 0)?;
+        let name = |worker: &WorkerNode| worker.name.clone();
         Some(Workers {
             all,
             reporting: all.saturating_sub(workers.lost),
-            lost: workers.lost().map(name).collect(),
-            back: workers.unsteady().filter(|worker| !worker.lost).map(name).collect(),
+            lost: workers.lost_workers().map(name).collect(),
+            back: workers.unstable_workers().filter(|worker| !worker.lost).map(name).collect(),
         })
     }
 

@@ -11,7 +11,7 @@ use defib_base::sanitize::format_error_chain;
 use defib_clusters::client::Trouble;
 use defib_clusters::client::failure::trouble_of_io;
 use defib_clusters::client::named::addresses;
-use defib_engine::observation::{Failure, Stage};
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use hyper::Uri;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
@@ -126,7 +126,7 @@ async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, Trouble> {
         });
     }
     let first = async {
-        let mut last = Trouble::from(Failure::Unreachable);
+        let mut last = Trouble::from(ProbeFailure::Unreachable);
         while let Some(Ok(attempt)) = attempts.join_next().await {
             match attempt {
                 Ok(stream) => {
@@ -134,12 +134,12 @@ async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, Trouble> {
                     let _ = stream.set_nodelay(true);
                     return Ok(stream);
                 }
-                Err(error) => last = trouble_of_io(&error, Stage::Connect),
+                Err(error) => last = trouble_of_io(&error, TimeoutStage::Connect),
             }
         }
         Err(last)
     };
-    timeout(CONNECT_WITHIN, first).await.unwrap_or_else(|_| Err(Failure::Timeout(Stage::Connect).into()))
+    timeout(CONNECT_WITHIN, first).await.unwrap_or_else(|_| Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()))
 }
 
 #[cfg(test)]

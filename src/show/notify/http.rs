@@ -14,7 +14,7 @@ use defib_base::pem;
 use defib_clusters::client::exchange::exchange;
 use defib_clusters::client::failure::trouble_of_io;
 use defib_clusters::client::tls::for_the_web;
-use defib_engine::observation::Stage;
+use defib_engine::observation::TimeoutStage;
 use defib_engine::time::UnixMs;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
@@ -135,7 +135,7 @@ impl Address {
         let Some(tls) = &self.tls else { return exchange(stream, request, read).await };
         let name = ServerName::try_from(host_of(&self.uri).to_owned()).map_err(|_| SendError::NoAddress)?;
         let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
-        exchange(stream.map_err(|error| trouble_of_io(&error, Stage::Handshake))?, request, read).await
+        exchange(stream.map_err(|error| trouble_of_io(&error, TimeoutStage::Handshake))?, request, read).await
     }
 }
 

@@ -44,7 +44,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use defib_config::{Kind, Receiver};
-use defib_engine::time::Now;
+use defib_engine::time::ClockReading;
 use defib_journal::{Body, Event, Journal, Notice, Reader, RecordRow};
 use tokio::sync::watch;
 
@@ -136,7 +136,7 @@ struct Threads {
 
 impl Threads {
     /// Applies the next row of the journal.
-    fn take(&mut self, row: Stamp, cluster: &str, body: &Body, now: Now) {
+    fn take(&mut self, row: Stamp, cluster: &str, body: &Body, now: ClockReading) {
         if let Body::Heirs(heirs) = body {
             heirs.rename_keys(&mut self.past.clusters);
             heirs.rename_keys(&mut self.by_cluster);
@@ -151,7 +151,7 @@ impl Threads {
     }
 
     /// Ends the open threads of all clusters that are not `watched`, and returns their last messages.
-    fn close_others(&mut self, watched: &[String], now: Now) -> Vec<Notice> {
+    fn close_others(&mut self, watched: &[String], now: ClockReading) -> Vec<Notice> {
         let others = self.by_cluster.iter_mut().filter(|(name, _)| !watched.contains(name));
         others.filter_map(|(_, thread)| thread.close(now)).collect()
     }
@@ -167,7 +167,7 @@ fn open(hub: &Hub, threads: &BTreeMap<String, Thread>) -> Vec<Notice> {
 }
 
 /// The messages that are due now, and those that are due soon for one of the reasons in `joins`.
-fn say(hub: &Hub, threads: &mut BTreeMap<String, Thread>, now: Now, joins: &[Event]) -> Vec<Notice> {
+fn say(hub: &Hub, threads: &mut BTreeMap<String, Thread>, now: ClockReading, joins: &[Event]) -> Vec<Notice> {
     let due = |one: &Watched| {
         let thread = threads.entry(one.name.clone()).or_default();
         let level = hub.latest(&one.name).1.map_or(Level::Unknown, |status| Level::of(&status));

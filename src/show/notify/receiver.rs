@@ -181,7 +181,7 @@ pub async fn tell(to: &Receiver, notice: &Notice, now: UnixMs) -> Result<String,
 
 /// The message makes no sound there: it comes in quiet hours, and is not urgent.
 fn is_quiet(to: &Receiver, notice: &Notice) -> bool {
-    let quiet = to.quiet.as_ref().is_some_and(|hours| hours.left(UnixMs(notice.at_ms)).is_some());
+    let quiet = to.quiet.as_ref().is_some_and(|hours| hours.remaining(UnixMs(notice.at_ms)).is_some());
     quiet && !notice.is_urgent()
 }
 

@@ -152,7 +152,7 @@ pub(super) fn pieces(line: &str) -> Vec<Piece<'_>> {
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::action::VmDeed;
+    use defib_engine::action::VmOperation;
 
     use super::*;
     use crate::api::{self, Frame, Headline, Watched};
@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(did("restart-container kube-vip on cp1"), "restarted kube-vip on cp1");
         assert_eq!(did("move-leader to cp2 on cp1"), "made cp2 the leader of etcd");
         assert_eq!(did("adopt on cp1"), "ran adopt on cp1");
-        for deed in [VmDeed::Start, VmDeed::Resume, VmDeed::Reset, VmDeed::Prioritise] {
+        for deed in [VmOperation::Start, VmOperation::Resume, VmOperation::Reset, VmOperation::Prioritise] {
             assert!(did(&format!("{} on cp1", deed.name())).contains("the VM of cp1"), "{deed:?}");
         }
     }

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use defib_engine::time::{Human, Now, UnixMs};
+use defib_engine::time::{ClockReading, HumanDuration, UnixMs};
 use defib_journal::body::Named;
 use defib_journal::{Body, Event, Notice};
 
@@ -107,7 +107,7 @@ impl Thread {
     }
 
     /// The last message of an open thread whose cluster is no longer watched. Nothing else would resolve its alert.
-    pub(super) fn close(&mut self, now: Now) -> Option<Notice> {
+    pub(super) fn close(&mut self, now: ClockReading) -> Option<Notice> {
         let open = self.open()?;
         let cluster = &open.cluster;
         let notice = Notice {
@@ -134,7 +134,7 @@ impl Thread {
     }
 
     /// The message that is due now, or soon for one of the reasons in `joins`. It then counts as sent.
-    pub fn say(&mut self, state: &State, now: Now, joins: &[Event]) -> Option<Notice> {
+    pub fn say(&mut self, state: &State, now: ClockReading, joins: &[Event]) -> Option<Notice> {
         let at = Ms::try_from(now.mono.0).unwrap_or(Ms::MAX);
         let level = calm(state.headline.state);
         if self.level.is_none_or(|(known, _)| known != level) {
@@ -205,7 +205,7 @@ impl Thread {
         let ongoing_since_ms = outage.filter(|outage| outage.ended_ms.is_none()).map(|outage| outage.began_ms);
         let outage_since_ms = self.open().and_then(|open| open.outage_since_ms).or(ongoing_since_ms);
         let proposal = state.proposal.as_ref().map(|one| one.run.clone());
-        let between = |from_ms: i64, until_ms: i64| Human(UnixMs(until_ms).since(UnixMs(from_ms)));
+        let between = |from_ms: i64, until_ms: i64| HumanDuration(UnixMs(until_ms).since(UnixMs(from_ms)));
         let level_since_ms = wall.0 - self.level.map_or(0, |(_, since)| at - since);
         let grave = state.headline.state == Level::Outage || event == Event::NeedsPerson;
         let critical = grave || self.open().is_some_and(|open| open.critical);
@@ -271,7 +271,7 @@ fn calm(level: Level) -> Level {
 }
 
 /// When a row was written, by the process's own clock.
-pub(super) fn since(at_ms: i64, now: Now) -> Ms {
+pub(super) fn since(at_ms: i64, now: ClockReading) -> Ms {
     let age = now.wall.since(UnixMs(at_ms)).min(Duration::from_secs(365 * 24 * 3_600));
     Ms::try_from(now.mono.0).unwrap_or(Ms::MAX) - Ms::try_from(age.as_millis()).unwrap_or(0)
 }

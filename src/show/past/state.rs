@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use defib_engine::action::ActionClass;
 use defib_engine::diagnosis;
 use defib_engine::finding::FindingKey;
-use defib_engine::harm::{Harm, Loss};
-use defib_engine::incident::{Incident, Open};
-use defib_engine::pause::{Pause, PauseKind};
+use defib_engine::incident::{FindingGraph, Incident};
+use defib_engine::pause::{ClusterPause, PauseKind};
 use defib_engine::record::IncidentState;
-use defib_engine::route::Route;
-use defib_engine::status::{Figures, Finding, Status};
-use defib_engine::time::{Now, Tick, UnixMs};
+use defib_engine::regression::{Regression, RegressionKind};
+use defib_engine::route::ApiRoute;
+use defib_engine::status::{ClusterStatus, Finding, NodeMetrics};
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_journal::restore;
 
 use super::Cluster;
@@ -37,39 +37,43 @@ pub(crate) struct Raised {
 impl Cluster {
     /// The engine's status with the open findings alone. `canaries`: network check addresses are configured, so defib
     /// can tell its own network's faults from the cluster's.
-    pub(crate) fn status(&self, about: About<'_>, canaries: bool, at_ms: i64) -> Status {
+    pub(crate) fn status(&self, about: About<'_>, canaries: bool, at_ms: i64) -> ClusterStatus {
         let open = self.open();
         let lasting = open.iter().any(|(key, one)| !one.passes && Level::of_rule(key.rule) == Some(Level::Outage));
         let passing = open.iter().filter(|(_, raised)| raised.passes && !lasting).map(|(key, _)| key.clone());
-        Status {
+        ClusterStatus {
             findings: open.iter().filter_map(|(key, raised)| finding(key, raised, Vec::new())).collect(),
-            passing: passing.collect(),
-            cut_off: canaries && open.keys().any(|key| key.rule == CUT_OFF),
+            flapping_absent: passing.collect(),
+            self_isolated: canaries && open.keys().any(|key| key.rule == CUT_OFF),
             ..unjudged(about, at_ms)
         }
     }
 
     /// The state at this time, Unix milliseconds, if no row follows before.
     pub fn state(&self, about: About<'_>, canaries: bool, at_ms: i64) -> State {
-        let mut status = Status {
+        let mut status = ClusterStatus {
             incidents: self.open_incidents(),
             harm: self.harm(),
             pauses: self.pause_at(at_ms).into_iter().collect(),
             route: self.direct_route(),
-            store_answers: true,
+            journal_available: true,
             ..self.status(about, canaries, at_ms)
         };
         let causes = causes(&self.open(), about);
-        status.findings.iter_mut().for_each(|one| one.explained_by = causes.nearest(&one.key));
+        status.findings.iter_mut().for_each(|one| one.explained_by = causes.direct_causes(&one.key));
         for (_, one) in self.findings.values().filter(|(_, one)| one.vm.is_some()) {
-            status.figures.entry(one.scope.clone()).and_modify(|own| (own.vm, own.neighbour) = (one.vm, one.neighbour));
+            status
+                .node_metrics
+                .entry(one.scope.clone())
+                .and_modify(|own| (own.vm_id, own.busiest_guest_id) = (one.vm, one.neighbour));
         }
         for (_, one) in self.findings.values() {
-            status.figures.entry(one.scope.clone()).and_modify(|own| own.values.extend(one.values.clone()));
+            status.node_metrics.entry(one.scope.clone()).and_modify(|own| own.template_vars.extend(one.values.clone()));
         }
         let shown = self.shown.as_ref().map(|(_, shown)| shown);
         if let Some(shown) = shown {
-            status.passing = shown.passing.iter().filter_map(|one| restore::key(&one.finding, &one.scope)).collect();
+            status.flapping_absent =
+                shown.passing.iter().filter_map(|one| restore::key(&one.finding, &one.scope)).collect();
             status.vip_holder.clone_from(&shown.vip_holder);
             status.route.ready.clone_from(&shown.ready);
         }
@@ -102,48 +106,51 @@ impl Cluster {
                 root: restore::key(one.root.as_ref()?, one.root_scope.as_ref()?)?,
                 findings: one.findings.iter().filter_map(|named| restore::key(&named.finding, &named.scope)).collect(),
                 state: IncidentState::Open,
-                opened: Tick(0),
-                times: 1,
-                first: Tick(0),
+                opened_at: MonotonicTime(0),
+                open_count: 1,
+                first_opened_at: MonotonicTime(0),
             })
         };
         rows.into_iter().filter_map(incident).collect()
     }
 
-    fn harm(&self) -> Option<Harm> {
+    fn harm(&self) -> Option<Regression> {
         let ([playbook, node], (_, one)) = self.harms.first_key_value()?;
-        let loss = one.before.zip(one.left).map_or(Loss::Service, |(before, left)| Loss::Voters { before, left });
-        Some(Harm { run: one.run.clone(), playbook: playbook.clone(), node: node.clone(), loss })
+        let loss = one.before.zip(one.left).map_or(RegressionKind::ApiAvailability, |(before, left)| {
+            RegressionKind::Voters { before, remaining: left }
+        });
+        Some(Regression { run: one.run.clone(), playbook: playbook.clone(), node: node.clone(), loss })
     }
 
-    fn pause_at(&self, at_ms: i64) -> Option<Pause> {
+    fn pause_at(&self, at_ms: i64) -> Option<ClusterPause> {
         let (row, one) = self.pause.as_ref().filter(|(_, one)| one.until_ms > Some(at_ms))?;
-        Some(Pause {
+        Some(ClusterPause {
             kind: PauseKind::Command,
             by: one.by.clone(),
             reason: one.reason.clone().unwrap_or_default(),
             since: UnixMs(row.at_ms),
             until: one.until_ms.map(UnixMs),
-            holds: ActionClass::Harmless,
+            blocks_from: ActionClass::Harmless,
         })
     }
 
-    fn direct_route(&self) -> Route {
-        let Some((_, one)) = &self.route else { return Route::default() };
+    fn direct_route(&self) -> ApiRoute {
+        let Some((_, one)) = &self.route else { return ApiRoute::default() };
         let direct_since = one.direct_since_ms.map(UnixMs);
-        Route { direct: true, direct_since, ready: one.ready.clone(), suspect: Vec::new() }
+        ApiRoute { direct: true, direct_since, ready: one.ready.clone(), suspect: Vec::new() }
     }
 }
 
 /// Which of these findings explains which.
-pub(crate) fn causes(findings: &BTreeMap<FindingKey, Raised>, about: About<'_>) -> Open {
-    let since = findings.iter().map(|(key, raised)| (key.clone(), Tick(u64::try_from(raised.at_ms).unwrap_or(0))));
-    Open::recorded(&since.collect(), about.watched.nodes.len())
+pub(crate) fn causes(findings: &BTreeMap<FindingKey, Raised>, about: About<'_>) -> FindingGraph {
+    let since =
+        findings.iter().map(|(key, raised)| (key.clone(), MonotonicTime(u64::try_from(raised.at_ms).unwrap_or(0))));
+    FindingGraph::from_journal(&since.collect(), about.watched.nodes.len())
 }
 
 /// Converts a finding to the engine's type.
 pub(crate) fn finding(key: &FindingKey, raised: &Raised, explained_by: Vec<FindingKey>) -> Option<Finding> {
-    let rule = diagnosis::rule(key.rule)?;
+    let rule = diagnosis::find_rule(key.rule)?;
     Some(Finding {
         key: key.clone(),
         layer: rule.layer(),
@@ -156,10 +163,10 @@ pub(crate) fn finding(key: &FindingKey, raised: &Raised, explained_by: Vec<Findi
 }
 
 /// The status of a cluster with these nodes and without findings.
-pub(crate) fn unjudged(about: About<'_>, at_ms: i64) -> Status {
-    Status {
-        now: Now { wall: UnixMs(at_ms), ..Now::default() },
-        figures: about.watched.nodes.iter().map(|node| (node.clone(), Figures::default())).collect(),
-        ..Status::default()
+pub(crate) fn unjudged(about: About<'_>, at_ms: i64) -> ClusterStatus {
+    ClusterStatus {
+        now: ClockReading { wall: UnixMs(at_ms), ..ClockReading::default() },
+        node_metrics: about.watched.nodes.iter().map(|node| (node.clone(), NodeMetrics::default())).collect(),
+        ..ClusterStatus::default()
     }
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use defib_engine::diagnosis;
-use defib_engine::finding::{Class, Loss};
+use defib_engine::finding::{NodeLoss, Severity};
 use defib_journal::body::Named;
 use defib_journal::{Bad, JournalError, Reader, RecordRow, Wanted};
 
@@ -89,11 +89,11 @@ pub fn all(
 
 /// An outage is open, or all `nodes` nodes have lost their API server.
 fn is_outage(open: &[Named], nodes: usize) -> bool {
-    let of = |class: Class| {
-        let is = move |one: &&Named| diagnosis::rule(&one.finding).is_some_and(|rule| rule.class == class);
+    let of = |class: Severity| {
+        let is = move |one: &&Named| diagnosis::find_rule(&one.finding).is_some_and(|rule| rule.class == class);
         open.iter().filter(is).map(|one| one.scope.as_str()).collect::<BTreeSet<_>>()
     };
-    !of(Class::Outage).is_empty() || of(Class::Degraded(Loss::Api)).len() >= nodes
+    !of(Severity::Outage).is_empty() || of(Severity::Degraded(NodeLoss::Api)).len() >= nodes
 }
 
 /// Reads the rows of an incident.

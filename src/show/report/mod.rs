@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use defib_engine::diagnosis;
-use defib_engine::finding::{Class, Layer};
+use defib_engine::finding::{Severity, StackLayer};
 use defib_journal::{Body, RecordRow};
 
 use crate::api::{self, Level};
@@ -51,7 +51,7 @@ fn affected(rows: &[RecordRow], time: RangeInclusive<i64>) -> Option<(&str, i64)
 /// people notice, and `finding` is a loss in a lower layer. `other` was the root only until `finding` was confirmed.
 #[must_use]
 pub fn is_behind(finding: &str, other: &str) -> bool {
-    let (Some(one), Some(other)) = (diagnosis::rule(finding), diagnosis::rule(other)) else { return false };
-    let lost = matches!(one.class, Class::Degraded(_)) && one.layer() != Layer::Observer;
-    lost && other.class == Class::Outage && one.layer() < other.layer()
+    let (Some(one), Some(other)) = (diagnosis::find_rule(finding), diagnosis::find_rule(other)) else { return false };
+    let lost = matches!(one.class, Severity::Degraded(_)) && one.layer() != StackLayer::Observer;
+    lost && other.class == Severity::Outage && one.layer() < other.layer()
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use defib_base::wall_clock;
 use defib_engine::diagnosis;
-use defib_engine::time::Human;
+use defib_engine::time::HumanDuration;
 
 use super::blocked;
 use super::page::{List, Page};
@@ -102,8 +102,8 @@ impl State {
     }
 
     /// The time since `since_ms`.
-    fn lasts(&self, since_ms: i64) -> Human {
-        Human(Duration::from_millis(u64::try_from(self.as_of_ms.saturating_sub(since_ms)).unwrap_or(0)))
+    fn lasts(&self, since_ms: i64) -> HumanDuration {
+        HumanDuration(Duration::from_millis(u64::try_from(self.as_of_ms.saturating_sub(since_ms)).unwrap_or(0)))
     }
 
     fn doing(&self, defib: &str, page: &mut Page) {
@@ -376,7 +376,7 @@ impl State {
     /// Why defib cannot see a part of the cluster, a sentence each. They are always shown: nothing else says why
     /// something is unknown. During an outage there is no room for the steps.
     fn blinding(&self, page: &mut Page) {
-        for one in self.findings.iter().filter(|one| diagnosis::blinds(&one.key.finding)) {
+        for one in self.findings.iter().filter(|one| diagnosis::limits_visibility(&one.key.finding)) {
             page.line(&format!("! {} [{}]", one.text, one.key.finding));
         }
     }
@@ -483,8 +483,8 @@ fn scope(key: &Named) -> &str {
 #[must_use]
 pub fn titled(finding: &str, nodes: &[&str]) -> String {
     let nodes: Vec<&str> = nodes.iter().copied().filter(|node| !node.is_empty()).collect();
-    match diagnosis::rule(finding) {
-        Some(rule) => rule.titled(&nodes),
+    match diagnosis::find_rule(finding) {
+        Some(rule) => rule.render_title(&nodes),
         None => line::named(finding, if nodes.is_empty() { "cluster".to_owned() } else { nodes.join(" ") }.as_str()),
     }
 }

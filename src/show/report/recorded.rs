@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::time::Duration;
 
-use defib_engine::finding::Layer;
-use defib_engine::hold::Lift;
+use defib_engine::blocker::UnblockCondition;
+use defib_engine::finding::StackLayer;
 use defib_engine::pause::PauseKind;
-use defib_engine::status::Status;
-use defib_engine::time::{Now, Tick};
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_journal::{Body, NewRecord, body};
 
 use crate::api::{self, About, Frame, Named};
@@ -34,28 +34,28 @@ pub struct StateRows {
     /// The clusters whose newest status is not written yet.
     changed: BTreeSet<String>,
     /// When the batches so far would have been written at the lasting rate.
-    paid_at: Tick,
+    paid_at: MonotonicTime,
 }
 
 #[derive(Debug, Default)]
 struct Last {
     /// The status at the last change.
-    status: Option<Status>,
+    status: Option<ClusterStatus>,
     written: Option<body::State>,
     /// When the rows so far would have been written at the lasting rate.
-    paid_at: Tick,
+    paid_at: MonotonicTime,
 }
 
 impl StateRows {
     /// Takes the new status of a cluster.
-    pub fn see(&mut self, cluster: &str, status: &Status) {
+    pub fn see(&mut self, cluster: &str, status: &ClusterStatus) {
         if self.clusters.get(cluster).and_then(|last| last.status.as_ref()).is_some_and(|last| same(last, status)) {
             return;
         }
-        let status = Status { limits: Default::default(), ..status.clone() };
+        let status = ClusterStatus { limits: Default::default(), ..status.clone() };
         let last = self.clusters.entry(cluster.to_owned()).or_default();
         // A journal that did not answer may have lost the last row.
-        if last.status.replace(status).is_some_and(|before| !before.store_answers) {
+        if last.status.replace(status).is_some_and(|before| !before.journal_available) {
             last.written = None;
         }
         self.changed.insert(cluster.to_owned());
@@ -68,7 +68,7 @@ impl StateRows {
     }
 
     /// The rows to write now.
-    pub fn due(&mut self, settled: &Settled, now: Now) -> Vec<NewRecord> {
+    pub fn due(&mut self, settled: &Settled, now: ClockReading) -> Vec<NewRecord> {
         let mut rows = Vec::new();
         if self.paid_at.since(now.mono) > BATCH_EVERY * BATCH_BURST {
             return rows;
@@ -96,30 +96,46 @@ impl StateRows {
 }
 
 /// Whether both read the same, apart from figures. It runs at every judgement.
-fn same(one: &Status, other: &Status) -> bool {
-    fn whole(of: &Status) -> impl PartialEq {
-        let worst = (of.worst().map(|one| (&one.id, one.times)), of.root(), of.shared.is_some());
-        (worst, &of.passing, &of.unverified, of.cut_off, of.outages_over, of.outage, &of.vip_holder, &of.route.ready)
+fn same(one: &ClusterStatus, other: &ClusterStatus) -> bool {
+    fn whole(of: &ClusterStatus) -> impl PartialEq {
+        let worst =
+            (of.worst_incident().map(|one| (&one.id, one.open_count)), of.root_cause(), of.shared_fault.is_some());
+        (
+            worst,
+            &of.flapping_absent,
+            &of.unverified,
+            of.self_isolated,
+            of.recent_outages,
+            of.outage,
+            &of.vip_holder,
+            &of.route.ready,
+        )
     }
-    fn findings(of: &Status) -> impl Iterator<Item = impl PartialEq> {
+    fn findings(of: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
         of.findings.iter().map(|one| (&one.key, one.class, one.since, &one.explained_by, one.last_seen.is_some()))
     }
-    fn unknown(of: &Status) -> impl Iterator<Item = impl PartialEq> {
+    fn unknown(of: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
         // A risk that begins to show makes defib unsure of the cause.
-        let counts = of.unknown.iter().filter(|one| one.class.hurts() || api::is_early(&one.why));
-        counts.map(|one| (&one.key, discriminant(&one.why)))
+        let counts = of.unknown.iter().filter(|one| one.class.is_failure() || api::is_early(&one.reason));
+        counts.map(|one| (&one.key, discriminant(&one.reason)))
     }
-    fn machines(of: &Status) -> impl Iterator<Item = impl PartialEq> {
-        of.figures.iter().map(|(node, one)| (node, one.vm, one.has_priority))
+    fn machines(of: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
+        of.node_metrics.iter().map(|(node, one)| (node, one.vm_id, one.has_priority))
     }
-    fn workers(of: &Status) -> impl Iterator<Item = impl PartialEq> {
-        of.workers.iter().flat_map(|all| all.unsteady().map(|one| (&one.name, one.lost, all.all)))
+    fn workers(of: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
+        of.workers.iter().flat_map(|all| all.unstable_workers().map(|one| (&one.name, one.lost, all.total)))
     }
-    fn blocks(of: &Status) -> impl Iterator<Item = impl PartialEq> {
-        let holds = of.decisions.iter().flat_map(|plan| plan.judgement.holds.iter().map(move |hold| (plan, hold)));
+    fn blocks(of: &ClusterStatus) -> impl Iterator<Item = impl PartialEq> {
+        let holds =
+            of.decisions.iter().flat_map(|plan| plan.check_results.blockers.iter().map(move |hold| (plan, hold)));
         // The time at which a block ends is a figure.
         holds.map(|(plan, hold)| {
-            (&plan.playbook, &plan.node, hold.check, Some(&hold.lifts).filter(|lift| !matches!(lift, Lift::At(_))))
+            (
+                &plan.playbook,
+                &plan.node,
+                hold.check,
+                Some(&hold.unblock_condition).filter(|lift| !matches!(lift, UnblockCondition::At(_))),
+            )
         })
     }
     whole(one) == whole(other)
@@ -128,30 +144,30 @@ fn same(one: &Status, other: &Status) -> bool {
         && one.changes == other.changes
         && findings(one).eq(findings(other))
         && unknown(one).eq(unknown(other))
-        && one.store_answers == other.store_answers
+        && one.journal_available == other.journal_available
         && workers(one).eq(workers(other))
         && machines(one).eq(machines(other))
 }
 
-fn row(about: About<'_>, status: &Status) -> body::State {
+fn row(about: About<'_>, status: &ClusterStatus) -> body::State {
     let playbooks = api::state(Frame::of(about, status.now), Some(status)).playbooks();
     // What defib does is over when the process ends, so the steps for people must not count on it.
-    let idle = Status { run: None, decisions: Vec::new(), ..status.clone() };
+    let idle = ClusterStatus { run: None, decisions: Vec::new(), ..status.clone() };
     let state = api::state(Frame::of(about, status.now), Some(&idle));
     let named = |key: &Named| body::Named { finding: key.finding.clone(), scope: key.scope.clone() };
-    let cell = |layer: Layer, scope: &str| {
+    let cell = |layer: StackLayer, scope: &str| {
         let cell = state.cell(layer, scope);
         (scope.to_owned(), (cell.level.name().to_owned(), cell.word))
     };
-    let of_nodes = |layer: Layer| (layer, state.nodes.iter().map(|node| cell(layer, node)).collect());
-    let vip = (Layer::Vip, BTreeMap::from([cell(Layer::Vip, "cluster")]));
+    let of_nodes = |layer: StackLayer| (layer, state.nodes.iter().map(|node| cell(layer, node)).collect());
+    let vip = (StackLayer::Vip, BTreeMap::from([cell(StackLayer::Vip, "cluster")]));
     let cells = state.layers().into_iter().map(of_nodes).chain([vip]);
     body::State {
         state: state.headline.state.name().to_owned(),
-        incident: status.worst().map(|one| one.id.clone()),
+        incident: status.worst_incident().map(|one| one.id.clone()),
         root: state.root.as_ref().map(named),
         effects: state.effects().iter().map(named).collect(),
-        passing: status.passing.iter().map(|key| named(&key.into())).collect(),
+        passing: status.flapping_absent.iter().map(|key| named(&key.into())).collect(),
         cells: cells.map(|(layer, cells)| (layer.name().to_owned(), cells)).collect(),
         unchecked: state.unchecked(),
         workers: state.unsteady_workers(),
@@ -173,8 +189,8 @@ fn row(about: About<'_>, status: &Status) -> body::State {
 #[cfg(test)]
 mod tests {
     use defib_engine::action::ActionClass;
-    use defib_engine::pause::Pause;
-    use defib_engine::settings::Mode;
+    use defib_engine::pause::ClusterPause;
+    use defib_engine::settings::OperatingMode;
     use defib_engine::time::UnixMs;
 
     use super::*;
@@ -183,18 +199,18 @@ mod tests {
 
     fn settled(clusters: usize) -> Settled {
         let watched = (0..clusters).map(|number| Watched { name: format!("c{number}"), ..Watched::default() });
-        Settled { mode: Mode::Act, watched: watched.collect(), ..Settled::default() }
+        Settled { mode: OperatingMode::Act, watched: watched.collect(), ..Settled::default() }
     }
 
-    fn at(ms: u64) -> Now {
-        Now { mono: Tick(ms), ..Now::default() }
+    fn at(ms: u64) -> ClockReading {
+        ClockReading { mono: MonotonicTime(ms), ..ClockReading::default() }
     }
 
     #[test]
     fn many_clusters_that_change_at_once_take_few_batches() {
         let (settled, mut states, mut batches) = (settled(500), StateRows::default(), Vec::new());
         for (ms, watched) in (0..).zip(&settled.watched) {
-            states.see(&watched.name, &Status::default());
+            states.see(&watched.name, &ClusterStatus::default());
             batches.push(states.due(&settled, at(ms)).len());
         }
         batches.push(states.due(&settled, at(600)).len());
@@ -206,12 +222,20 @@ mod tests {
     fn a_pause_by_a_window_is_shown_without_a_daemon_until_it_ends() {
         let (settled, mut states, mut past) = (settled(1), StateRows::default(), Past::default());
         let (by, reason, holds) = ("defib.yaml".to_owned(), "a window".to_owned(), ActionClass::Harmless);
-        let pause = Pause { kind: PauseKind::Window, by, reason, since: UnixMs(0), until: Some(UnixMs(9)), holds };
+        let pause = ClusterPause {
+            kind: PauseKind::Window,
+            by,
+            reason,
+            since: UnixMs(0),
+            until: Some(UnixMs(9)),
+            blocks_from: holds,
+        };
         for pauses in [Vec::new(), vec![pause]] {
-            states.see("c0", &Status { pauses, ..Status::default() });
+            states.see("c0", &ClusterStatus { pauses, ..ClusterStatus::default() });
             states.due(&settled, at(0)).iter().for_each(|row| _ = past.follow(Stamp::default(), "c0", &row.body));
         }
-        let pauses = |at_ms| past.cluster("c0").state(settled.watched[0].about(Mode::Act), false, at_ms).pauses;
+        let pauses =
+            |at_ms| past.cluster("c0").state(settled.watched[0].about(OperatingMode::Act), false, at_ms).pauses;
         assert_eq!((&*pauses(8)[0].kind, pauses(9)), ("window", Vec::new()));
     }
 
@@ -219,7 +243,7 @@ mod tests {
     fn the_state_is_written_again_when_the_journal_answers_again() {
         let (settled, mut states) = (settled(1), StateRows::default());
         let rows = [true, true, false, true, true].map(|store_answers| {
-            states.see("c0", &Status { store_answers, ..Status::default() });
+            states.see("c0", &ClusterStatus { journal_available: store_answers, ..ClusterStatus::default() });
             states.due(&settled, at(0)).len()
         });
         assert_eq!(rows, [1, 0, 0, 1, 0]);
@@ -231,7 +255,10 @@ mod tests {
         let (mut states, mut rows) = (StateRows::default(), Vec::new());
         for second in 0..3_700 {
             let now = at(second * 1_000);
-            states.see("c0", &Status { now, cut_off: second % 2 == 0 || second >= 3_600, ..Status::default() });
+            states.see(
+                "c0",
+                &ClusterStatus { now, self_isolated: second % 2 == 0 || second >= 3_600, ..ClusterStatus::default() },
+            );
             rows.extend(states.due(&settled, now));
         }
         assert!((720..=720 + BURST as usize + 3).contains(&rows.len()), "{}", rows.len());

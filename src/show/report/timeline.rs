@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use defib_engine::blocker::AUTHORITY_GUARD;
 use defib_engine::diagnosis;
-use defib_engine::finding::{Class, Layer};
-use defib_engine::hold::AUTHORITY;
-use defib_engine::record::{IncidentState, RunEnd};
-use defib_engine::time::{Human, UnixMs};
+use defib_engine::finding::{Severity, StackLayer};
+use defib_engine::record::{IncidentState, RunOutcome};
+use defib_engine::time::{HumanDuration, UnixMs};
 use defib_journal::body::{Change, Decision, Hold, Run};
 use defib_journal::{Body, NewRecord, RecordRow};
 
@@ -53,9 +53,9 @@ pub struct Timeline {
     /// The longest back-off in the story.
     longest: Duration,
     /// The layer of the last cause. Only a cause in the same or a deeper layer explains more.
-    depth: Option<Layer>,
+    depth: Option<StackLayer>,
     /// The layer of the last cause that was printed.
-    cause: Option<Option<Layer>>,
+    cause: Option<Option<StackLayer>>,
     /// How many sentences said where the API works.
     led: u8,
     /// Playbooks that change nothing. The story mentions each of them once.
@@ -118,7 +118,7 @@ impl Timeline {
     fn finish(&mut self, many: usize) -> Vec<Sentence> {
         let ready: Vec<_> = self.waiting.drain(..many).collect();
         let layer = |one: &Waiting| match &one.what {
-            What::Cause(_, finding, _) => Some(diagnosis::rule(finding).map(|rule| rule.layer())),
+            What::Cause(_, finding, _) => Some(diagnosis::find_rule(finding).map(|rule| rule.layer())),
             _ => None,
         };
         self.cause = ready.iter().rev().find_map(layer).or(self.cause);
@@ -141,7 +141,7 @@ impl Timeline {
         match self.take_back(&What::Lost) {
             None => self.push(at, What::Said("cluster", format!("✓ the API works at the VIP again: {node} answers"))),
             Some(since) if self.since_cue.insert("moment".to_owned()) => {
-                let text = format!("✗ the API fails at the VIP for {}", Human(at.since(since)));
+                let text = format!("✗ the API fails at the VIP for {}", HumanDuration(at.since(since)));
                 self.insert(since, What::Said("cluster", text));
             }
             Some(since) if self.since_cue.insert("moments".to_owned()) => {
@@ -193,7 +193,9 @@ impl Timeline {
         let (at, news) = (UnixMs(row.at_ms), self.past.follow(row, cluster, body));
         match body {
             // Advice does not belong to an outage.
-            Body::Finding(one) if diagnosis::rule(&one.finding).is_some_and(|rule| rule.class == Class::Advice) => {
+            Body::Finding(one)
+                if diagnosis::find_rule(&one.finding).is_some_and(|rule| rule.class == Severity::Advice) =>
+            {
                 self.left_out += 1;
             }
             Body::Finding(one) if matches!(news, Some(News::Found { .. })) => {
@@ -269,7 +271,7 @@ impl Timeline {
 
     /// The newest cause replaces earlier causes that still wait, and the sentence about its own finding.
     fn cause(&mut self, at: UnixMs, finding: &str, scope: &str) {
-        let layer = diagnosis::rule(finding).map(|rule| rule.layer());
+        let layer = diagnosis::find_rule(finding).map(|rule| rule.layer());
         let deeper = self.depth.is_none() || layer <= self.depth;
         if !deeper || !self.known.insert(format!("cause {finding}")) {
             return;
@@ -310,9 +312,9 @@ impl Timeline {
 
     fn end(&mut self, at: UnixMs, one: &Run) {
         let text = match one.end() {
-            Some(RunEnd::Recovered) => format!("sees that it worked: {}", one.text),
-            Some(RunEnd::Helped) => format!("sees that it helped, but not enough: {}", one.text),
-            Some(RunEnd::Told) => return,
+            Some(RunOutcome::Recovered) => format!("sees that it worked: {}", one.text),
+            Some(RunOutcome::PartiallyRecovered) => format!("sees that it helped, but not enough: {}", one.text),
+            Some(RunOutcome::InstructionsIssued) => return,
             _ => format!("sees that it did not help ({}): {}", one.state, one.text),
         };
         let first = self.known.contains(&one.run);
@@ -327,7 +329,7 @@ impl Timeline {
             return false;
         }
         let why = match self.past.cluster(cluster).blocks(playbook, node)[..] {
-            [only] if only.check == AUTHORITY => Some(only.text.clone()),
+            [only] if only.check == AUTHORITY_GUARD => Some(only.text.clone()),
             _ => None,
         };
         let key = format!("would {playbook}");
@@ -390,7 +392,7 @@ fn sentence(Waiting { at, what, rows }: Waiting) -> Sentence {
         What::Would(playbook, node, why) => ("defib", format!("would run {playbook} on {node} now. It may not: {why}")),
         What::Waiting(nodes, wait) => {
             let also = if nodes.len() > 1 { format!(" (also {})", nodes[1..].join(", ")) } else { String::new() };
-            let text = format!("waits {} before it starts the API server again{also}", Human(wait));
+            let text = format!("waits {} before it starts the API server again{also}", HumanDuration(wait));
             ("cluster", format!("the kubelet of {} {text}", nodes[0]))
         }
     };

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use defib_engine::command::{Ask, Recover, Reply};
+use defib_engine::command::{CommandReply, OperatorAction, RecoveryRequest};
 
 use super::guard::Form;
 
@@ -85,16 +85,16 @@ impl Wish {
 ///
 /// # Errors
 /// What is missing, in words for the person.
-pub(super) fn meant(what: &str, cluster: &str, form: &Form) -> Result<Ask, String> {
+pub(super) fn meant(what: &str, cluster: &str, form: &Form) -> Result<OperatorAction, String> {
     let given = |name: &str| Some(form.get(name).to_owned()).filter(|text| !text.is_empty());
     let cluster = cluster.to_owned();
     match what {
         "pause" => {
             let reason = given("reason").ok_or("a pause needs a reason: who reads this at night wants to know why")?;
             let for_ = length(form.get("for"))?;
-            Ok(Ask::Pause { cluster: Some(cluster), reason, for_ })
+            Ok(OperatorAction::Pause { cluster: Some(cluster), reason, for_ })
         }
-        "resume" => Ok(Ask::Resume { cluster: Some(cluster) }),
+        "resume" => Ok(OperatorAction::Resume { cluster: Some(cluster) }),
         "recover" => {
             let (playbook, node) =
                 (given("playbook").ok_or("which playbook?")?, given("node").ok_or("on which node?")?);
@@ -104,7 +104,7 @@ pub(super) fn meant(what: &str, cluster: &str, form: &Form) -> Result<Ask, Strin
             }
             let Wish { waive_for, pass_limits } = Wish::of(form);
             let (playbook, node, plan) = (Some(playbook), Some(node), Some(plan));
-            Ok(Ask::Recover(Recover { cluster, playbook, node, plan, waive_for, pass_limits }))
+            Ok(OperatorAction::Recover(RecoveryRequest { cluster, playbook, node, plan, waive_for, pass_limits }))
         }
         _ => Err("there is no such action".to_owned()),
     }
@@ -116,19 +116,21 @@ fn length(text: &str) -> Result<Duration, String> {
 }
 
 /// An answer in a sentence.
-pub(super) fn text_of(reply: &Reply) -> String {
+pub(super) fn text_of(reply: &CommandReply) -> String {
     match reply {
-        Reply::Done(text) | Reply::Nothing(text) | Reply::Refused(text) => text.clone(),
-        Reply::Preview(_) => "nothing was asked for".to_owned(),
-        Reply::Started { run } => format!("{run}{UNDER_WAY}"),
-        Reply::Held(preview) => {
+        CommandReply::Done(text) | CommandReply::NothingToDo(text) | CommandReply::Refused(text) => text.clone(),
+        CommandReply::Preview(_) => "nothing was asked for".to_owned(),
+        CommandReply::Started { run } => format!("{run}{UNDER_WAY}"),
+        CommandReply::Blocked(preview) => {
             let holds = preview
                 .plans
                 .first()
-                .map(|plan| plan.judgement.holds.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "));
+                .map(|plan| plan.check_results.blockers.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "));
             format!("held, nothing was done: {}", holds.unwrap_or_default())
         }
-        Reply::Changed(_) => "nothing was done: the plan is not the one that you saw; review it again".to_owned(),
+        CommandReply::PlanChanged(_) => {
+            "nothing was done: the plan is not the one that you saw; review it again".to_owned()
+        }
     }
 }
 
@@ -160,7 +162,7 @@ mod tests {
         let for_ = Duration::from_secs(1800);
         assert_eq!(
             meant("reason=x&for=30m"),
-            Ok(Ask::Pause { cluster: Some("prod".into()), reason: "x".into(), for_ })
+            Ok(OperatorAction::Pause { cluster: Some("prod".into()), reason: "x".into(), for_ })
         );
     }
 
@@ -170,7 +172,7 @@ mod tests {
         assert!(meant("playbook=p&node=cp1&plan=f").unwrap_err().contains("type the node's name"));
         assert!(meant("playbook=p&node=cp1&plan=f&confirm=cp2").is_err());
         assert!(meant("playbook=p&node=cp1&confirm=cp1").unwrap_err().contains("plan"));
-        let Ok(Ask::Recover(recover)) = meant("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes") else {
+        let Ok(OperatorAction::Recover(recover)) = meant("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes") else {
             panic!("it is a recovery");
         };
         assert_eq!((recover.plan.as_deref(), recover.waive_for, recover.pass_limits), (Some("f"), true, false));

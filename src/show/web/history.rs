@@ -1,7 +1,7 @@
 //! The state of the layers over time, from the journal. Times without observations are a gap, and a gap is never
 //! healthy. Left out: drawing (`page::strips`).
 
-use defib_engine::finding::Layer;
+use defib_engine::finding::StackLayer;
 use defib_journal::{Body, Outcome, RecordRow};
 
 use crate::api::Level;
@@ -69,7 +69,7 @@ pub(super) struct Stretch {
 }
 
 /// One layer of one cluster's rows over the window, without holes. Neighbouring stretches differ.
-pub(super) fn of_layer(layer: Layer, rows: &[RecordRow], from_ms: i64, now_ms: i64) -> Vec<Stretch> {
+pub(super) fn of_layer(layer: StackLayer, rows: &[RecordRow], from_ms: i64, now_ms: i64) -> Vec<Stretch> {
     let mut points: Vec<(i64, Option<Level>)> = vec![(i64::MIN, None)];
     // The rows are the newest first.
     Past::replay(rows.iter().rev(), |past, at_ms, _| {
@@ -113,7 +113,7 @@ mod tests {
     }
 
     fn shown(rows: &[RecordRow], from_ms: i64, now_ms: i64) -> Vec<(i64, i64, Option<Level>)> {
-        let strip = of_layer(Layer::Etcd, rows, from_ms, now_ms);
+        let strip = of_layer(StackLayer::Etcd, rows, from_ms, now_ms);
         strip.iter().map(|one| (one.from_ms, one.until_ms, one.level)).collect()
     }
 

@@ -87,7 +87,7 @@ fn not_ready(hub: &Hub) -> Option<String> {
     if let Some(why) = &settled.without_journal {
         return Some(format!("observing only: {why}"));
     }
-    let ready = |cluster: &str| hub.latest(cluster).1.is_some_and(|status| status.store_answers);
+    let ready = |cluster: &str| hub.latest(cluster).1.is_some_and(|status| status.journal_available);
     let names = settled.watched.iter().map(|watched| watched.name.as_str());
     let missing: Vec<&str> = names.filter(|name| !ready(name)).collect();
     (!missing.is_empty()).then(|| format!("not judged yet, or without a journal: {}", missing.join(", ")))

@@ -21,7 +21,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use defib_base::sanitize::escape_invisible;
-use defib_engine::command::{Ask, Recover};
+use defib_engine::command::{OperatorAction, RecoveryRequest};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Body, Bytes, Frame};
@@ -60,13 +60,13 @@ pub(super) async fn get(
             on_worker(hub, workers, move || status(&at, name.as_deref())).await
         }
         ["clusters", name, "plans"] => {
-            let recover = Recover {
+            let recover = RecoveryRequest {
                 cluster: (*name).to_owned(),
                 playbook: query.get("playbook").cloned(),
                 node: query.get("node").cloned(),
-                ..Recover::default()
+                ..RecoveryRequest::default()
             };
-            answer(hub, by, Ask::Preview(recover)).await
+            answer(hub, by, OperatorAction::Preview(recover)).await
         }
         ["history"] => {
             let (records, at) = (hub.records_after(after().unwrap_or(0)), Arc::clone(hub));
@@ -105,7 +105,7 @@ pub async fn post(hub: &Arc<Hub>, by: String, path: &str, body: &[u8]) -> Reply 
 }
 
 /// The command behind a name; none if there is no such command.
-fn meant(hub: &Hub, name: &str, asked: CommandRequest) -> Result<Option<Ask>, String> {
+fn meant(hub: &Hub, name: &str, asked: CommandRequest) -> Result<Option<OperatorAction>, String> {
     let settled = hub.settled();
     let watched = &settled.watched;
     if let Some(cluster) = &asked.cluster
@@ -123,20 +123,20 @@ fn meant(hub: &Hub, name: &str, asked: CommandRequest) -> Result<Option<Ask>, St
     };
     let given = |what: &str, value: Option<String>| value.ok_or_else(|| format!("{what} is missing"));
     Ok(Some(match name {
-        "pause" => Ask::Pause {
+        "pause" => OperatorAction::Pause {
             cluster: asked.cluster,
             reason: given("a reason", asked.reason)?,
             for_: Duration::from_millis(asked.for_ms.ok_or("for how long is missing")?),
         },
-        "resume" => Ask::Resume { cluster: asked.cluster },
-        "ack" => Ask::Ack {
+        "resume" => OperatorAction::Resume { cluster: asked.cluster },
+        "ack" => OperatorAction::Ack {
             cluster: one(asked.cluster)?,
             playbook: given("the playbook", asked.playbook)?,
             node: given("the node", asked.node)?,
         },
-        "approve" => Ask::Approve { cluster: one(asked.cluster)?, run: given("the run", asked.run)? },
+        "approve" => OperatorAction::Approve { cluster: one(asked.cluster)?, run: given("the run", asked.run)? },
         "recover" => {
-            let recover = Recover {
+            let recover = RecoveryRequest {
                 cluster: one(asked.cluster)?,
                 playbook: asked.playbook,
                 node: asked.node,
@@ -144,13 +144,13 @@ fn meant(hub: &Hub, name: &str, asked: CommandRequest) -> Result<Option<Ask>, St
                 waive_for: asked.waive_for,
                 pass_limits: asked.pass_limits,
             };
-            if asked.preview { Ask::Preview(recover) } else { Ask::Recover(recover) }
+            if asked.preview { OperatorAction::Preview(recover) } else { OperatorAction::Recover(recover) }
         }
         _ => return Ok(None),
     }))
 }
 
-async fn answer(hub: &Arc<Hub>, by: String, ask: Ask) -> Reply {
+async fn answer(hub: &Arc<Hub>, by: String, ask: OperatorAction) -> Reply {
     answered(hub, hub.ask(by, ask).await)
 }
 
@@ -159,7 +159,7 @@ pub(super) async fn reload(hub: &Arc<Hub>, by: String) -> Reply {
     answered(hub, hub.reload(by).await)
 }
 
-fn answered(hub: &Hub, reply: Result<defib_engine::command::Reply, HubError>) -> Reply {
+fn answered(hub: &Hub, reply: Result<defib_engine::command::CommandReply, HubError>) -> Reply {
     match reply {
         Ok(reply) => json(hub, &Answer { model: hub.settled().model, ..Answer::of(&reply, hub.clock().tick()) }),
         Err(error @ (HubError::Silent | HubError::Cut)) => {
@@ -291,7 +291,7 @@ pub fn query(text: Option<&str>) -> BTreeMap<String, String> {
 #[cfg(test)]
 mod tests {
     use defib_base::clock::Clock;
-    use defib_engine::settings::Mode;
+    use defib_engine::settings::OperatingMode;
 
     use super::*;
     use crate::hub::Settled;
@@ -299,7 +299,7 @@ mod tests {
     #[tokio::test]
     async fn what_is_no_command_is_refused_and_a_rehearsal_says_that_it_is_one() {
         for model in [false, true] {
-            let settled = Settled { mode: Mode::Observe, model, ..Settled::default() };
+            let settled = Settled { mode: OperatingMode::Observe, model, ..Settled::default() };
             let (hub, questions) = Hub::new(Clock::start(), settled);
             let hub = Arc::new(hub);
             drop(questions);

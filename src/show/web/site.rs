@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_base::sanitize;
-use defib_engine::command::{Ask, Recover, Reply};
+use defib_engine::command::{CommandReply, OperatorAction, RecoveryRequest};
 use defib_journal::{JournalError, Reader, RecordRow, Wanted};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
@@ -339,10 +339,10 @@ impl Site {
         let stamp = self.stamp(headers);
         let wish = act::Wish::of(query);
         let Wish { waive_for, pass_limits } = wish;
-        let wanted = Recover { cluster: name.to_owned(), waive_for, pass_limits, ..Recover::default() };
-        let asked = self.hub.ask(act::BY.to_owned(), Ask::Preview(wanted)).await;
+        let wanted = RecoveryRequest { cluster: name.to_owned(), waive_for, pass_limits, ..RecoveryRequest::default() };
+        let asked = self.hub.ask(act::BY.to_owned(), OperatorAction::Preview(wanted)).await;
         let preview = match &asked {
-            Ok(Reply::Preview(preview)) => Ok(preview),
+            Ok(CommandReply::Preview(preview)) => Ok(preview),
             Ok(other) => Err(act::text_of(other)),
             Err(error) => Err(error.to_string()),
         };

@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use defib_engine::event::Event;
-use defib_engine::observation::{ProbeKind, Seen, Target};
-use defib_engine::time::Tick;
+use defib_engine::event::EngineEvent;
+use defib_engine::observation::{ProbeKind, ProbeOutcome, ProbeTarget};
+use defib_engine::time::MonotonicTime;
 use serde::Serialize;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use world::WARM_S;
@@ -76,7 +76,7 @@ fn measure() -> Result<Measured, defib::yaml::YamlErrors> {
     let (mut world, mut fleet) = world::begin()?;
     let (mut measured, mut seen) = (Measured::default(), BTreeMap::new());
     for second in 1..=WARM_S + COUNTED_S {
-        for (at, event) in world.until(Tick(0) + Duration::from_secs(second)) {
+        for (at, event) in world.until(MonotonicTime(0) + Duration::from_secs(second)) {
             let now = world::now(at);
             let same = repeats(&mut seen, &event);
             let counted = Region::new(COUNTED);
@@ -102,8 +102,8 @@ fn measure() -> Result<Measured, defib::yaml::YamlErrors> {
 }
 
 /// Whether an observation shows what the one before it showed.
-fn repeats(seen: &mut BTreeMap<(Target, ProbeKind), Seen>, event: &Event) -> bool {
-    let Event::Observed(observation) = event else { return false };
-    let before = seen.insert((observation.target.clone(), observation.kind), observation.seen.clone());
-    before.is_some_and(|before| before == observation.seen)
+fn repeats(seen: &mut BTreeMap<(ProbeTarget, ProbeKind), ProbeOutcome>, event: &EngineEvent) -> bool {
+    let EngineEvent::Observed(observation) = event else { return false };
+    let before = seen.insert((observation.target.clone(), observation.kind), observation.outcome.clone());
+    before.is_some_and(|before| before == observation.outcome)
 }

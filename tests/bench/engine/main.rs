@@ -13,7 +13,7 @@ mod world;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 use serde::Serialize;
 use world::{CLUSTERS, WARM_S};
 
@@ -75,14 +75,14 @@ fn measure() -> Result<Measured, defib::yaml::YamlErrors> {
     let (mut world, mut fleet) = world::begin()?;
     let mut measured = Measured { clusters: CLUSTERS, ..Measured::default() };
     for second in 1..=WARM_S + MEASURED_S {
-        let events = world.until(Tick(0) + Duration::from_secs(second));
+        let events = world.until(MonotonicTime(0) + Duration::from_secs(second));
         let (mut folding, mut judging, mut idling) = (Timed::default(), Timed::default(), Timed::default());
         for (at, event) in events {
             let now = world::now(at);
             let began = Instant::now();
             fleet.handle(event, now);
             folding.note(began.elapsed(), 1);
-            let due = fleet.due(now).count();
+            let due = fleet.due_clusters(now).count();
             let began = Instant::now();
             world::poll(&mut fleet, now);
             let took = began.elapsed();

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use defib_engine::event::Event;
-use defib_engine::fleet::{Fleet, Settings};
-use defib_engine::observation::{Observation, ProbeKind, Target};
+use defib_engine::event::EngineEvent;
+use defib_engine::fleet::{FleetEngine, FleetSettings};
+use defib_engine::observation::{Observation, ProbeKind, ProbeTarget};
 use defib_engine::playbook::Playbook;
-use defib_engine::saved::Saved;
-use defib_engine::schedule::Schedule;
-use defib_engine::settings::{ClusterSettings, Mode};
-use defib_engine::time::{Now, Tick, UnixMs};
+use defib_engine::saved::SavedState;
+use defib_engine::schedule::ProbeSchedule;
+use defib_engine::settings::{ClusterSettings, OperatingMode};
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib_model::Model;
 use defib_model::vip::Way;
 
@@ -26,23 +26,23 @@ const BEGINS: UnixMs = UnixMs(1_771_286_400_000);
 /// For the model's chance and the rounds'.
 const SEED: u64 = 1;
 /// Both clocks.
-pub(crate) fn now(at: Tick) -> Now {
-    Now { mono: at, wall: BEGINS.after(at.since(Tick(0))) }
+pub(crate) fn now(at: MonotonicTime) -> ClockReading {
+    ClockReading { mono: at, wall: BEGINS.after(at.since(MonotonicTime(0))) }
 }
 
 /// The clusters' world and the engine before anything was seen, with the shipped playbooks.
-pub(crate) fn begin() -> Result<(World, Fleet), defib::yaml::YamlErrors> {
+pub(crate) fn begin() -> Result<(World, FleetEngine), defib::yaml::YamlErrors> {
     let settings = settings(CLUSTERS, defib::playbook::load(defib::playbook::SHIPPED, None)?);
-    Ok((World::of(&settings), Fleet::restore(&settings, &Saved::default(), now(Tick(0)))))
+    Ok((World::of(&settings), FleetEngine::restore(&settings, &SavedState::default(), now(MonotonicTime(0)))))
 }
 
 /// Polls until the engine has nothing more to say; whether it said anything.
-pub(crate) fn poll(fleet: &mut Fleet, now: Now) -> bool {
+pub(crate) fn poll(fleet: &mut FleetEngine, now: ClockReading) -> bool {
     let mut news = false;
     while let Some(ready) = fleet.poll(now) {
         news = true;
         if let Some(batch) = ready.batch {
-            let stored = Event::Stored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
+            let stored = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
             fleet.handle(stored, now);
         }
     }
@@ -50,39 +50,44 @@ pub(crate) fn poll(fleet: &mut Fleet, now: Now) -> bool {
 }
 
 /// So many clusters with every source, in mode act, nothing armed.
-fn settings(clusters: usize, playbooks: Vec<Playbook>) -> Settings {
+fn settings(clusters: usize, playbooks: Vec<Playbook>) -> FleetSettings {
     let cluster = ClusterSettings {
         nodes: NODES.map(str::to_owned).to_vec(),
-        sources: ProbeKind::common().collect::<BTreeSet<_>>(),
+        enabled_probes: ProbeKind::common().collect::<BTreeSet<_>>(),
         ..ClusterSettings::default()
     };
     let named = |number: usize| (format!("cluster-{number:03}"), cluster.clone());
-    Settings { mode: Mode::Act, clusters: (0..clusters).map(named).collect(), playbooks, ..Settings::default() }
+    FleetSettings {
+        mode: OperatingMode::Act,
+        clusters: (0..clusters).map(named).collect(),
+        playbooks,
+        ..FleetSettings::default()
+    }
 }
 
 /// Who is asked when, and what they say.
 pub(crate) struct World {
     model: Model,
-    asked: Vec<(Target, ProbeKind)>,
-    schedule: Schedule,
+    asked: Vec<(ProbeTarget, ProbeKind)>,
+    schedule: ProbeSchedule,
 }
 
 impl World {
     /// Every kind of probe for everything that the settings name.
-    fn of(settings: &Settings) -> World {
+    fn of(settings: &FleetSettings) -> World {
         let mut asked = Vec::new();
         for (cluster, known) in &settings.clusters {
-            for &kind in &known.sources {
+            for &kind in &known.enabled_probes {
                 asked.extend(kind.targets(cluster, &known.nodes).into_iter().map(|target| (target, kind)));
             }
         }
-        let every = asked.iter().map(|(_, kind)| kind.every()).collect();
-        let schedule = Schedule::new(every, SEED, Tick(0));
+        let every = asked.iter().map(|(_, kind)| kind.interval()).collect();
+        let schedule = ProbeSchedule::new(every, SEED, MonotonicTime(0));
         World { model: Model::well(NODES.len() as u64, Way::Talos, SEED), asked, schedule }
     }
 
     /// What is seen until then, each with when, in order.
-    pub(crate) fn until(&mut self, end: Tick) -> Vec<(Tick, Event)> {
+    pub(crate) fn until(&mut self, end: MonotonicTime) -> Vec<(MonotonicTime, EngineEvent)> {
         let mut seen = Vec::new();
         while let Some(due) = self.schedule.next_due().filter(|due| *due < end) {
             let Some(index) = self.schedule.take_due(due) else { break };
@@ -94,11 +99,11 @@ impl World {
                 target: target.clone(),
                 path: kind.spec().path,
                 kind: *kind,
-                sent: due,
-                at,
-                seen: answer,
+                sent_at: due,
+                finished_at: at,
+                outcome: answer,
             };
-            seen.push((at, Event::Observed(observation)));
+            seen.push((at, EngineEvent::Observed(observation)));
         }
         seen.sort_by_key(|(at, _)| *at);
         seen

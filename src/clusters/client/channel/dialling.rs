@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_engine::observation::{Failure, Stage};
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use tokio::sync::watch;
 
 use crate::client::Trouble;
@@ -68,14 +68,14 @@ impl<Speaker: Clone + Send + Sync + 'static> Dialling<Speaker> {
         let reached = match timeout_at(until, ended).await {
             Ok(Ok(dial)) => dial,
             // The dialling task is gone because its runtime ends.
-            Ok(Err(_)) => Dial::Ended(Err(Failure::Reset.into())),
+            Ok(Err(_)) => Dial::Ended(Err(ProbeFailure::Reset.into())),
             Err(_) => progress.borrow().clone(),
         };
         match reached {
             Dial::Ended(made) => made,
-            Dial::Connecting => Err(Failure::Timeout(Stage::Connect).into()),
+            Dial::Connecting => Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()),
             Dial::Waiting => Err(Trouble::own_side(NoTurn)),
-            Dial::Shaking => Err(Failure::Timeout(Stage::Handshake).into()),
+            Dial::Shaking => Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into()),
         }
     }
 }

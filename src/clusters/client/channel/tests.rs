@@ -44,7 +44,7 @@ async fn forever<T>(_stream: T) {
 
 fn tls_text(trouble: Trouble) -> String {
     match trouble {
-        Trouble::Failed(Failure::Tls { detail: text, .. }) => text,
+        Trouble::Failed(ProbeFailure::Tls { detail: text, .. }) => text,
         other => panic!("{other:?}"),
     }
 }
@@ -53,33 +53,33 @@ fn tls_text(trouble: Trouble) -> String {
 async fn a_closed_port_is_refused() {
     let bench = Bench::new();
     let address = defib_harness::reserve_address();
-    assert_eq!(bench.member(address).status(DEADLINE).await, Err(Failure::Refused.into()));
+    assert_eq!(bench.member(address).status(DEADLINE).await, Err(ProbeFailure::Refused.into()));
 }
 
 #[tokio::test]
 async fn silence_before_tls_is_a_handshake_that_timed_out() {
     let bench = Bench::new();
     let server = Server::tcp(forever).await;
-    assert_eq!(bench.trouble(&server).await, Failure::Timeout(Stage::Handshake).into());
+    assert_eq!(bench.trouble(&server).await, ProbeFailure::Timeout(TimeoutStage::Handshake).into());
 }
 
 #[tokio::test]
 async fn silence_after_tls_is_a_response_that_timed_out() {
     let bench = Bench::new();
     let server = Server::tls(bench.acceptor(), forever).await;
-    assert_eq!(bench.trouble(&server).await, Failure::Timeout(Stage::Response).into());
+    assert_eq!(bench.trouble(&server).await, ProbeFailure::Timeout(TimeoutStage::Response).into());
 }
 
 #[tokio::test]
 async fn a_connection_that_is_cut_is_a_reset() {
     let bench = Bench::new();
     let server = Server::tcp(async |stream| drop(stream)).await;
-    assert_eq!(bench.trouble(&server).await, Failure::Reset.into());
+    assert_eq!(bench.trouble(&server).await, ProbeFailure::Reset.into());
     let server = Server::tls(bench.acceptor(), async |mut stream| {
         let _ = stream.read(&mut [0; 24]).await;
     })
     .await;
-    assert_eq!(bench.trouble(&server).await, Failure::Reset.into());
+    assert_eq!(bench.trouble(&server).await, ProbeFailure::Reset.into());
 }
 
 #[tokio::test]
@@ -90,14 +90,14 @@ async fn garbage_is_named_by_its_layer() {
         forever(stream).await;
     })
     .await;
-    assert_eq!(bench.trouble(&server).await, Failure::Garbage("not TLS".to_owned()).into());
+    assert_eq!(bench.trouble(&server).await, ProbeFailure::Malformed("not TLS".to_owned()).into());
     let server = Server::tls(bench.acceptor(), async |mut stream| {
         let _ = stream.write_all(&[b'x'; 4096]).await;
         forever(stream).await;
     })
     .await;
     let trouble = bench.trouble(&server).await;
-    assert!(matches!(trouble, Trouble::Failed(Failure::Protocol(_) | Failure::Garbage(_))), "{trouble:?}");
+    assert!(matches!(trouble, Trouble::Failed(ProbeFailure::Protocol(_) | ProbeFailure::Malformed(_))), "{trouble:?}");
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn a_slow_drip_is_cut_off_at_the_deadline() {
         }
     })
     .await;
-    assert_eq!(bench.trouble(&server).await, Failure::Timeout(Stage::Response).into());
+    assert_eq!(bench.trouble(&server).await, ProbeFailure::Timeout(TimeoutStage::Response).into());
 }
 
 #[tokio::test]
@@ -157,7 +157,7 @@ async fn a_server_that_does_not_know_us_says_nothing_of_itself() {
     std::fs::write(&credential.ca, &bench.authority.pem).unwrap();
     let member = Member::new(Arc::new(Kept::new(Files::new(&credential))), server.address);
     let trouble = member.status(DEADLINE).await.unwrap_err();
-    assert!(matches!(trouble, Trouble::Unknown(Why::Unauthorized(_))), "{trouble:?}");
+    assert!(matches!(trouble, Trouble::Unknown(UnknownCause::Unauthorized(_))), "{trouble:?}");
 }
 
 #[tokio::test]
@@ -167,7 +167,10 @@ async fn a_credential_that_cannot_be_read_is_our_own_side() {
     std::fs::remove_file(&credential.key).unwrap();
     let member = Member::new(Arc::new(Kept::new(Files::new(&credential))), (LOOPBACK, 9).into());
     let trouble = member.status(DEADLINE).await.unwrap_err();
-    assert!(matches!(&trouble, Trouble::Unknown(Why::OwnSide(text)) if text.contains("client.key")), "{trouble:?}");
+    assert!(
+        matches!(&trouble, Trouble::Unknown(UnknownCause::LocalError(text)) if text.contains("client.key")),
+        "{trouble:?}"
+    );
 }
 
 #[tokio::test]
@@ -184,7 +187,7 @@ async fn a_held_connection_that_was_closed_is_dialled_anew() {
         assert!(AwakeInstant::now() < until);
     }
     let asked = held.ask(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |channel| async { maintenance(channel).await });
-    assert_eq!(asked.await, Err(Failure::Refused.into()));
+    assert_eq!(asked.await, Err(ProbeFailure::Refused.into()));
 }
 
 #[tokio::test]
@@ -205,7 +208,7 @@ async fn all_who_want_a_connection_share_one_dial_which_outlives_the_first() {
     let config = Files::new(&bench.authority.credential(bench.folder.path())).client_config().unwrap();
     let held = Held::new(server.address);
     let ask = || held.ask(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |_| ready(Ok(())));
-    let late = Err(Failure::Timeout(Stage::Handshake).into());
+    let late = Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into());
     assert_eq!(tokio::join!(ask(), ask(), ask()), (late.clone(), late.clone(), late));
     let until = AwakeInstant::now() + Duration::from_secs(10);
     while ask().await.is_err() {
@@ -229,7 +232,7 @@ async fn silence_on_a_held_connection_does_not_hide_that_nobody_listens() {
     let held = Held::new(address);
     held.connect(Arc::clone(&config), AwakeInstant::now() + DEADLINE).await.unwrap();
     let asked = held.ask(|_| ready(Ok(Arc::clone(&config))), DEADLINE, |channel| async { maintenance(channel).await });
-    assert_eq!(asked.await, Err(Failure::Refused.into()));
+    assert_eq!(asked.await, Err(ProbeFailure::Refused.into()));
     serve.abort();
 }
 

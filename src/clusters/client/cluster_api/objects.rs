@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use defib_engine::observation::{ClusterApi, Replaced};
+use defib_engine::observation::{ClusterApiState, MachineReplacement};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -133,12 +133,12 @@ impl Machine {
         self.has(REMEDIATE) || failed().next().is_some() && REMEDIATED.into_iter().any(is_pending)
     }
 
-    fn replaced(&self) -> Option<Replaced> {
+    fn replaced(&self) -> Option<MachineReplacement> {
         let reasons = [
-            (self.metadata.deletion_timestamp.is_some(), Replaced::Deleting),
-            (self.has(DELETE), Replaced::Marked),
-            (self.says("Updating", "True"), Replaced::Updating),
-            (self.says("UpToDate", "False"), Replaced::Outdated),
+            (self.metadata.deletion_timestamp.is_some(), MachineReplacement::Deleting),
+            (self.has(DELETE), MachineReplacement::Marked),
+            (self.says("Updating", "True"), MachineReplacement::Updating),
+            (self.says("UpToDate", "False"), MachineReplacement::Outdated),
         ];
         reasons.into_iter().find_map(|(is, why)| is.then_some(why))
     }
@@ -151,17 +151,17 @@ pub(super) fn marks(
     machines: &Machines,
     (node, address): (&str, IpAddr),
     now: SystemTime,
-) -> ClusterApi {
+) -> ClusterApiState {
     let by_name = machines.items.iter().any(|one| one.is_called(node));
     let own = || machines.items.iter().filter(|one| if by_name { one.is_called(node) } else { one.is_at(address) });
     let paused = [
         (cluster.spec.paused == Some(true) || cluster.metadata.annotations.contains_key(PAUSED), "the cluster"),
         (own().any(|one| one.has(PAUSED)), "the machine"),
     ];
-    ClusterApi {
+    ClusterApiState {
         paused: paused.into_iter().find_map(|(is, what)| is.then(|| what.to_owned())),
-        remediated: own().any(|machine| machine.is_remediated(now)),
-        replaced: own().find_map(Machine::replaced),
+        remediating: own().any(|machine| machine.is_remediated(now)),
+        replacement: own().find_map(Machine::replaced),
         unlisted: own().next().is_none(),
     }
 }

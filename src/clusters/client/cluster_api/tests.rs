@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use defib_config::KubeconfigUser;
-use defib_engine::observation::Replaced;
+use defib_engine::observation::MachineReplacement;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
@@ -83,7 +83,7 @@ impl Stage {
         .await
     }
 
-    async fn marks(&self, node: &str) -> Result<ClusterApi, Trouble> {
+    async fn marks(&self, node: &str) -> Result<ClusterApiState, Trouble> {
         self.client.marks((node, ELSEWHERE.into()), false, WITHIN).await
     }
 
@@ -99,11 +99,11 @@ impl Stage {
 
 #[tokio::test]
 async fn every_mark_is_read_in_both_versions() {
-    let none = ClusterApi::default;
-    let paused = |what: &str| ClusterApi { paused: Some(what.to_owned()), ..none() };
-    let replaced = |why| ClusterApi { replaced: Some(why), ..none() };
+    let none = ClusterApiState::default;
+    let paused = |what: &str| ClusterApiState { paused: Some(what.to_owned()), ..none() };
+    let replaced = |why| ClusterApiState { replacement: Some(why), ..none() };
     let (remediated, unlisted) =
-        (|| ClusterApi { remediated: true, ..none() }, || ClusterApi { unlisted: true, ..none() });
+        (|| ClusterApiState { remediating: true, ..none() }, || ClusterApiState { unlisted: true, ..none() });
     for version in VERSIONS {
         let stage = Stage::serving(version, "cluster").await;
         for (node, marks) in [
@@ -114,10 +114,10 @@ async fn every_mark_is_read_in_both_versions() {
             ("remediated", remediated()),
             ("external", remediated()),
             ("asked", remediated()),
-            ("deleting", replaced(Replaced::Deleting)),
-            ("marked", replaced(Replaced::Marked)),
-            ("outdated", replaced(Replaced::Outdated)),
-            ("updating", replaced(Replaced::Updating)),
+            ("deleting", replaced(MachineReplacement::Deleting)),
+            ("marked", replaced(MachineReplacement::Marked)),
+            ("outdated", replaced(MachineReplacement::Outdated)),
+            ("updating", replaced(MachineReplacement::Updating)),
             ("worker", unlisted()),
             ("foreign", unlisted()),
         ] {
@@ -141,7 +141,7 @@ fn a_remediation_counts_only_while_it_is_expected() {
         let list = serde_json::json!({ "items": [{ "metadata": { "name": "cp1" }, "status": status }] });
         let cluster = serde_json::from_str(&sample("v1beta2/cluster.json")).unwrap();
         let machines = serde_json::from_value(list).unwrap();
-        objects::marks(&cluster, &machines, ("cp1", ELSEWHERE.into()), time::SystemTime::now()).remediated
+        objects::marks(&cluster, &machines, ("cp1", ELSEWHERE.into()), time::SystemTime::now()).remediating
     };
     let check = |status, minutes| condition("HealthCheckSucceeded", status, "", minutes);
     for name in ["OwnerRemediated", "ExternallyRemediated"] {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use defib_config::Draft;
-use defib_engine::observation::{Facts, Failure, ProbeKind, Seen};
+use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
@@ -63,13 +63,13 @@ impl Fixture {
     }
 }
 
-async fn probe(endpoint: &ControlPlaneEndpoint) -> (Seen, Path) {
+async fn probe(endpoint: &ControlPlaneEndpoint) -> (ProbeOutcome, ProbePath) {
     let seen = poll::vip::poll(endpoint, ProbeKind::Vip, Deadlines::only(Duration::from_secs(20))).await;
     (seen, endpoint.path())
 }
 
-fn is_ready(seen: &Seen) -> bool {
-    matches!(seen, Seen::Healthy(Facts::Vip(vip)) if vip.ready)
+fn is_ready(seen: &ProbeOutcome) -> bool {
+    matches!(seen, ProbeOutcome::Healthy(ProbeData::Vip(vip)) if vip.ready)
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn round_robin_is_detected_at_the_first_probe_and_then_costs_one_connectio
     for connections in [2, 3, 4] {
         let (seen, path) = probe(&endpoint).await;
         assert!(is_ready(&seen), "{seen:?}");
-        assert_eq!((path, fixture.connections.load(Ordering::SeqCst)), (Path::LoadBalancer(port), connections));
+        assert_eq!((path, fixture.connections.load(Ordering::SeqCst)), (ProbePath::LoadBalancer(port), connections));
     }
 }
 
@@ -94,7 +94,7 @@ async fn a_floating_address_is_no_load_balancer_even_if_two_nodes_claim_it() {
         let endpoint = fixture.endpoint(&Fixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
         for _ in 0..4 {
             let (seen, path) = probe(&endpoint).await;
-            assert!(is_ready(&seen) && path == Path::Vip, "{backends} backends: {seen:?}, {path:?}");
+            assert!(is_ready(&seen) && path == ProbePath::Vip, "{backends} backends: {seen:?}, {path:?}");
         }
     }
 }
@@ -103,13 +103,17 @@ async fn a_floating_address_is_no_load_balancer_even_if_two_nodes_claim_it() {
 async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detection() {
     let (fixture, port) = (Fixture::new(), defib_harness::reserve_port());
     for (provider, apiserver_port, path) in [
-        ("", 6_443, Path::LoadBalancer(port)),
-        ("", port, Path::Vip),
-        (", vip-provider: keepalived", 6_443, Path::Vip),
-        (", vip-provider: load-balancer", port, Path::LoadBalancer(port)),
+        ("", 6_443, ProbePath::LoadBalancer(port)),
+        ("", port, ProbePath::Vip),
+        (", vip-provider: keepalived", 6_443, ProbePath::Vip),
+        (", vip-provider: load-balancer", port, ProbePath::LoadBalancer(port)),
     ] {
         let cluster = Fixture::cluster(&format!("vip: \"127.0.0.1:{port}\"{provider}"), apiserver_port);
-        assert_eq!(probe(&fixture.endpoint(&cluster)).await, (Seen::Unhealthy(Failure::Refused), path), "{provider}");
+        assert_eq!(
+            probe(&fixture.endpoint(&cluster)).await,
+            (ProbeOutcome::Unhealthy(ProbeFailure::Refused), path),
+            "{provider}"
+        );
     }
 }
 
@@ -122,7 +126,10 @@ async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publi
     cluster.vip = Some(Vip { has_default_port: true, ..apiserver.address.into() });
     let endpoint = fixture.endpoint(&cluster);
     for _ in 0..2 {
-        assert_eq!(probe(&endpoint).await, (Seen::Unhealthy(Failure::Refused), Path::LoadBalancer(dead_port)));
+        assert_eq!(
+            probe(&endpoint).await,
+            (ProbeOutcome::Unhealthy(ProbeFailure::Refused), ProbePath::LoadBalancer(dead_port))
+        );
     }
     assert_eq!(fixture.connections.load(Ordering::SeqCst), 1, "the port is looked up once");
     cluster.vip = Some(apiserver.address.into());
@@ -137,7 +144,7 @@ async fn a_dns_name_is_resolved_and_a_name_of_a_node_has_no_holder() {
     let mut cluster = Fixture::cluster(&format!("vip: \"localhost:{port}\""), port);
     cluster.nodes[0].address = server.address.ip();
     let (seen, path) = probe(&fixture.endpoint(&cluster)).await;
-    assert!(is_ready(&seen) && path == Path::LoadBalancer(port), "{seen:?}, {path:?}");
+    assert!(is_ready(&seen) && path == ProbePath::LoadBalancer(port), "{seen:?}, {path:?}");
 }
 
 #[tokio::test]

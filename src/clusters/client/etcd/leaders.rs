@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::{CONTROLLER_MANAGER, Leaders, SCHEDULER};
+use defib_engine::observation::{CONTROLLER_MANAGER, LeaderLeases, SCHEDULER};
 use etcd_client::{GetOptions, SortOrder, SortTarget};
 use prost::Message;
 
@@ -61,7 +61,7 @@ pub(super) struct Seen(BTreeMap<&'static str, (i64, Instant)>);
 
 impl Seen {
     /// Takes the next look.
-    fn see(&mut self, read: &[Read], now: Instant) -> Leaders {
+    fn see(&mut self, read: &[Read], now: Instant) -> LeaderLeases {
         // Other leases may be renewed from any machine, whose clock defib does not check.
         let ours = |name: &str| APISERVERS.iter().any(|prefix| name.starts_with(prefix)) || LED.contains(&name);
         let newest = read.iter().filter(|lease| ours(&lease.name)).filter_map(|lease| lease.renewed_s).max();
@@ -82,7 +82,7 @@ impl Seen {
             self.0.insert(name, (lease.revision, renewed));
             Some(now.saturating_duration_since(renewed))
         };
-        Leaders { scheduler: ago(SCHEDULER), controller_manager: ago(CONTROLLER_MANAGER) }
+        LeaderLeases { scheduler: ago(SCHEDULER), controller_manager: ago(CONTROLLER_MANAGER) }
     }
 }
 
@@ -91,7 +91,7 @@ impl Member {
     ///
     /// # Errors
     /// [`Trouble`]; then nothing of this look is remembered.
-    pub async fn leaders(&self, deadline: Duration) -> Result<Leaders, Trouble> {
+    pub async fn leaders(&self, deadline: Duration) -> Result<LeaderLeases, Trouble> {
         let began = Instant::now();
         let read = self.ask(deadline, |client| async move {
             let options = GetOptions::new().with_range(END).with_limit(LEASES_MAX);
@@ -127,7 +127,7 @@ mod tests {
         leases.iter().map(lease).collect()
     }
 
-    fn ago(leaders: &Leaders) -> [Option<u64>; 2] {
+    fn ago(leaders: &LeaderLeases) -> [Option<u64>; 2] {
         [leaders.scheduler, leaders.controller_manager].map(|ago| Some(ago?.as_secs()))
     }
 

@@ -50,7 +50,7 @@ impl Leases {
             (name, lease)
         };
         (self.by_node, self.looked) = (listed.into_iter().map(next).collect(), Some(now));
-        let told = NodeLeases::of(self.moved(now));
+        let told = NodeLeases::from_renewal_ages(self.moved(now));
         NodeLeases { names: told.names.iter().map(|name| detail(name)).collect(), ..told }
     }
 
@@ -135,7 +135,7 @@ mod tests {
         assert_eq!(look(3, 600, |_, _| true).stopped, 0);
         assert_eq!(look(3, 240, |_, at_s| at_s <= 200).stopped, 0);
         let told = look(3, 250, |_, at_s| at_s <= 200);
-        assert_eq!((told.moved, told.stopped, told.still_for.as_secs()), (3, 3, 50));
+        assert_eq!((told.active, told.stopped, told.stopped_for.as_secs()), (3, 3, 50));
         assert_eq!(look(3, 600, |node, at_s| node != 1 || at_s <= 200).names, ["w1"]);
     }
 }

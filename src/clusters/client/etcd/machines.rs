@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::Why;
+use defib_engine::observation::UnknownCause;
 use etcd_client::GetOptions;
 use prost::Message;
 
@@ -104,7 +104,7 @@ impl Member {
         let value = answer.await?;
         self.confirm_registry(value.is_some(), deadline.saturating_sub(began.elapsed())).await?;
         if value.as_ref().is_some_and(|value| !object::is_protobuf(value)) {
-            return Err(Trouble::Unknown(Why::Unreadable(UNREADABLE.to_owned())));
+            return Err(Trouble::Unknown(UnknownCause::Unreadable(UNREADABLE.to_owned())));
         }
         Ok(value)
     }

@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use defib_engine::observation::Why;
+use defib_engine::observation::UnknownCause;
 use etcd_client::GetOptions;
 
 use super::{Member, Trouble, status_of};
@@ -16,7 +16,7 @@ const NAMESPACES: &str = "/registry/namespaces/";
 /// The error for an etcd without keys below the prefix.
 pub(super) fn missing() -> Trouble {
     let text = "etcd has no keys below /registry: the cluster is new, or its API servers have another --etcd-prefix";
-    Trouble::Unknown(Why::Unreadable(text.to_owned()))
+    Trouble::Unknown(UnknownCause::Unreadable(text.to_owned()))
 }
 
 impl Member {

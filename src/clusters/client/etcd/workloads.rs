@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::{Why, Workloads};
+use defib_engine::observation::{NewWorkloads, UnknownCause};
 use etcd_client::GetOptions;
 use tokio::sync::Mutex;
 
@@ -79,13 +79,13 @@ impl Inventory {
     ///
     /// # Errors
     /// [`Trouble`]. What this look missed, a later one reports.
-    pub async fn new_workloads(&self, deadline: Duration) -> Result<Workloads, Trouble> {
+    pub async fn new_workloads(&self, deadline: Duration) -> Result<NewWorkloads, Trouble> {
         self.look(Instant::now(), Instant::now() + deadline).await
     }
 
-    async fn look(&self, now: Instant, until: Instant) -> Result<Workloads, Trouble> {
+    async fn look(&self, now: Instant, until: Instant) -> Result<NewWorkloads, Trouble> {
         let Known { member: asked, kinds } = &mut *self.known.lock().await;
-        let none = || Trouble::Unknown(Why::OwnSide("the cluster has no node".to_owned()));
+        let none = || Trouble::Unknown(UnknownCause::LocalError("the cluster has no node".to_owned()));
         let member = self.members.get(*asked).ok_or_else(none)?;
         let (mut new, mut trouble) = (Vec::new(), None);
         for (kind, known) in KINDS.into_iter().zip(&mut *kinds) {
@@ -104,10 +104,10 @@ impl Inventory {
         if kinds.iter().flatten().all(|kind| kind.counted.0 == 0) {
             return Err(registry::missing());
         }
-        Ok(Workloads {
+        Ok(NewWorkloads {
             within: new.iter().map(|(_, since)| now.saturating_duration_since(*since)).max().unwrap_or_default(),
             more: new.len().saturating_sub(NAMED_MAX) as u64,
-            named: new.into_iter().take(NAMED_MAX).map(|(name, _)| name).collect(),
+            names: new.into_iter().take(NAMED_MAX).map(|(name, _)| name).collect(),
         })
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use defib_config::Credential;
-use defib_engine::observation::{Facts, ProbeKind, Seen};
+use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::RootCertStore;
 use rustls::ServerConfig;
@@ -150,7 +150,7 @@ async fn answer_all(mut stream: TlsStream<TcpStream>, with: &[u8]) {
     }
 }
 
-async fn failure(client: &Kubernetes, within: Duration) -> Failure {
+async fn failure(client: &Kubernetes, within: Duration) -> ProbeFailure {
     match client.get("/readyz", AwakeInstant::now() + within).await {
         Err(Trouble::Failed(failure)) => failure,
         other => panic!("not a failure: {other:?}"),
@@ -161,7 +161,7 @@ async fn failure(client: &Kubernetes, within: Duration) -> Failure {
 async fn a_closed_port_is_refused() {
     let (listener, address) = listen().await;
     drop(listener);
-    assert_eq!(failure(&World::new().client(address), LONG).await, Failure::Refused);
+    assert_eq!(failure(&World::new().client(address), LONG).await, ProbeFailure::Refused);
 }
 
 /// A CA for the server's certificate, with a token instead of a certificate of our own.
@@ -198,17 +198,17 @@ async fn a_token_goes_with_every_question() {
     }
     assert_eq!(count.load(Ordering::SeqCst), 1, "the connection is held");
     let without = world.client(address).get("/readyz", AwakeInstant::now() + LONG).await;
-    assert!(matches!(without, Err(Trouble::Unknown(Why::Unauthorized(_)))), "{without:?}");
+    assert!(matches!(without, Err(Trouble::Unknown(UnknownCause::Unauthorized(_)))), "{without:?}");
 }
 
 #[tokio::test]
 async fn silence_is_told_by_its_stage() {
     let world = World::new();
     let (_listener, address) = listen().await;
-    assert_eq!(failure(&world.client(address), SHORT).await, Failure::Timeout(Stage::Handshake));
+    assert_eq!(failure(&world.client(address), SHORT).await, ProbeFailure::Timeout(TimeoutStage::Handshake));
 
     let (address, _) = world.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
-    assert_eq!(failure(&world.client(address), SHORT).await, Failure::Timeout(Stage::Response));
+    assert_eq!(failure(&world.client(address), SHORT).await, ProbeFailure::Timeout(TimeoutStage::Response));
 }
 
 #[tokio::test]
@@ -228,7 +228,7 @@ async fn a_slow_drip_ends_at_the_deadline() {
     let world = World::new();
     let (address, _) = world.serve(drip).await;
     let began = AwakeInstant::now();
-    assert_eq!(failure(&world.client(address), SHORT).await, Failure::Timeout(Stage::Response));
+    assert_eq!(failure(&world.client(address), SHORT).await, ProbeFailure::Timeout(TimeoutStage::Response));
     defib_harness::nightly_time_limit(began.elapsed(), SHORT * 3);
 }
 
@@ -237,10 +237,10 @@ async fn a_cut_connection_is_reset() {
     let world = World::new();
     let (listener, address) = listen().await;
     tokio::spawn(async move { while listener.accept().await.is_ok() {} });
-    assert_eq!(failure(&world.client(address), LONG).await, Failure::Reset);
+    assert_eq!(failure(&world.client(address), LONG).await, ProbeFailure::Reset);
 
     let (address, _) = world.serve(async |mut stream| drop(request(&mut stream).await)).await;
-    assert_eq!(failure(&world.client(address), LONG).await, Failure::Reset);
+    assert_eq!(failure(&world.client(address), LONG).await, ProbeFailure::Reset);
 
     let half = async |mut stream: TlsStream<TcpStream>| {
         request(&mut stream).await;
@@ -248,7 +248,7 @@ async fn a_cut_connection_is_reset() {
         let _ = stream.flush().await;
     };
     let (address, _) = world.serve(half).await;
-    assert_eq!(failure(&world.client(address), LONG).await, Failure::Reset);
+    assert_eq!(failure(&world.client(address), LONG).await, ProbeFailure::Reset);
 }
 
 #[tokio::test]
@@ -261,10 +261,10 @@ async fn what_is_not_the_protocol_is_garbage() {
             let _ = stream.read(&mut [0; 1024]).await;
         }
     });
-    assert!(matches!(failure(&world.client(address), LONG).await, Failure::Garbage(_)));
+    assert!(matches!(failure(&world.client(address), LONG).await, ProbeFailure::Malformed(_)));
 
     let (address, _) = world.serve(async |stream| answer_all(stream, b"\x00\x01\x02 what\r\n\r\n").await).await;
-    assert!(matches!(failure(&world.client(address), LONG).await, Failure::Garbage(_)));
+    assert!(matches!(failure(&world.client(address), LONG).await, ProbeFailure::Malformed(_)));
 }
 
 #[tokio::test]
@@ -276,7 +276,7 @@ async fn endless_answers_are_too_large() {
         while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
     };
     let (address, _) = world.serve(body).await;
-    assert_eq!(failure(&world.client(address), LONG).await, Failure::TooLarge);
+    assert_eq!(failure(&world.client(address), LONG).await, ProbeFailure::TooLarge);
 
     let head = async |mut stream: TlsStream<TcpStream>| {
         request(&mut stream).await;
@@ -284,7 +284,7 @@ async fn endless_answers_are_too_large() {
         while stream.write_all(&[b'x'; 4096]).await.is_ok() {}
     };
     let (address, _) = world.serve(head).await;
-    assert_eq!(failure(&world.client(address), LONG).await, Failure::TooLarge);
+    assert_eq!(failure(&world.client(address), LONG).await, ProbeFailure::TooLarge);
 }
 
 #[tokio::test]
@@ -301,7 +301,7 @@ async fn bad_certificates_are_told_apart() {
     for (acceptor, expected) in cases {
         let (address, _) = serve(acceptor, async |stream| answer_all(stream, OK).await).await;
         match failure(&world.client(address), LONG).await {
-            Failure::Tls { detail: text, .. } => assert!(text.starts_with(expected), "{text}"),
+            ProbeFailure::Tls { detail: text, .. } => assert!(text.starts_with(expected), "{text}"),
             other => panic!("{expected}: {other}"),
         }
     }
@@ -312,7 +312,7 @@ async fn a_refused_credential_leaves_the_server_unknown() {
     let world = World::new();
     let refused = b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 2\r\n\r\nno";
     let (address, _) = world.serve(async |stream| answer_all(stream, refused).await).await;
-    let unauthorized = |trouble| matches!(trouble, Err(Trouble::Unknown(Why::Unauthorized(_))));
+    let unauthorized = |trouble| matches!(trouble, Err(Trouble::Unknown(UnknownCause::Unauthorized(_))));
     assert!(unauthorized(world.client(address).get("/livez", AwakeInstant::now() + LONG).await));
 
     // Only clients of another CA are accepted. With TLS 1.3 the refusal comes after the handshake.
@@ -330,13 +330,18 @@ async fn a_credential_that_cannot_be_read_is_our_own_side_until_it_can() {
     let (key, away) = (world.folder.path().join("key.pem"), world.folder.path().join("away.pem"));
     std::fs::rename(&key, &away).unwrap();
     let answer = client.get("/livez", AwakeInstant::now() + LONG).await;
-    assert!(matches!(&answer, Err(Trouble::Unknown(Why::OwnSide(text))) if text.contains("key.pem")), "{answer:?}");
+    assert!(
+        matches!(&answer, Err(Trouble::Unknown(UnknownCause::LocalError(text))) if text.contains("key.pem")),
+        "{answer:?}"
+    );
     std::fs::rename(&away, &key).unwrap();
     // For a moment the earlier reading still serves.
     let until = AwakeInstant::now() + LONG;
     let answer = loop {
         match client.get("/livez", AwakeInstant::now() + LONG).await {
-            Err(Trouble::Unknown(Why::OwnSide(_))) if AwakeInstant::now() < until => tokio::task::yield_now().await,
+            Err(Trouble::Unknown(UnknownCause::LocalError(_))) if AwakeInstant::now() < until => {
+                tokio::task::yield_now().await
+            }
             answer => break answer,
         }
     };
@@ -388,7 +393,7 @@ async fn a_held_connection_does_not_hide_that_nobody_listens_any_more() {
     });
     let client = world.client(address);
     assert_eq!(client.get("/livez", AwakeInstant::now() + LONG).await.unwrap().status, 200);
-    assert_eq!(failure(&client, CONNECT_WITHIN + Duration::from_millis(500)).await, Failure::Refused);
+    assert_eq!(failure(&client, CONNECT_WITHIN + Duration::from_millis(500)).await, ProbeFailure::Refused);
 }
 
 #[tokio::test]
@@ -408,11 +413,11 @@ async fn an_api_server_that_lives_and_is_not_ready() {
     let client = world.client(address);
     for _ in 0..2 {
         let facts = match poll::apiserver::poll(&client, ProbeKind::Apiserver, Deadlines::only(LONG)).await {
-            Seen::Healthy(Facts::Apiserver(facts)) => facts,
+            ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => facts,
             other => panic!("{other:?}"),
         };
-        assert_eq!((facts.ready, facts.live, facts.failing), (false, true, vec!["etcd".to_owned()]));
-        assert!(facts.took > Duration::ZERO && facts.took < LONG);
+        assert_eq!((facts.ready, facts.live, facts.failing_checks), (false, true, vec!["etcd".to_owned()]));
+        assert!(facts.latency > Duration::ZERO && facts.latency < LONG);
         assert_eq!(facts.certificate_sha256.len(), 64);
         assert!(facts.certificate_not_after.is_some());
     }
@@ -426,7 +431,7 @@ async fn the_vip_is_asked_over_a_fresh_connection_and_tells_who_answers() {
     let mut shown = Vec::new();
     for _ in 0..2 {
         match poll::vip::poll(&world.endpoint(address), ProbeKind::Vip, Deadlines::only(LONG)).await {
-            Seen::Healthy(Facts::Vip(vip)) if vip.ready => shown.push(vip.certificate_sha256),
+            ProbeOutcome::Healthy(ProbeData::Vip(vip)) if vip.ready => shown.push(vip.certificate_sha256),
             other => panic!("{other:?}"),
         }
     }
@@ -449,7 +454,7 @@ async fn a_vip_that_is_lost_while_its_answer_is_waited_for_is_told_before_the_wa
     let began = AwakeInstant::now();
     let deadlines = Deadlines { sign: LONG, whole: NEVER };
     let seen = poll::vip::poll(&world.endpoint(address), ProbeKind::Vip, deadlines).await;
-    assert_eq!(seen, Seen::Unhealthy(Failure::Refused));
+    assert_eq!(seen, ProbeOutcome::Unhealthy(ProbeFailure::Refused));
     defib_harness::nightly_time_limit(began.elapsed(), LONG * 5);
 }
 
@@ -536,7 +541,7 @@ async fn one_that_waits_for_its_store_lives_and_one_that_is_silent_is_told_by_it
     let deadlines = Deadlines { sign: Duration::from_millis(900), whole: Duration::from_millis(1_200) };
     let (address, _) = world.serve(lives_only).await;
     match poll::apiserver::poll(&world.client(address), ProbeKind::Apiserver, deadlines).await {
-        Seen::Healthy(Facts::Apiserver(facts)) => assert!(facts.live && !facts.ready, "{facts:?}"),
+        ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => assert!(facts.live && !facts.ready, "{facts:?}"),
         other => panic!("{other:?}"),
     }
 
@@ -544,7 +549,7 @@ async fn one_that_waits_for_its_store_lives_and_one_that_is_silent_is_told_by_it
     let deadlines = Deadlines { sign: Duration::from_millis(600), whole: NEVER };
     let began = AwakeInstant::now();
     let seen = poll::apiserver::poll(&world.client(address), ProbeKind::Apiserver, deadlines).await;
-    assert_eq!(seen, Seen::Unhealthy(Failure::Timeout(Stage::Response)));
+    assert_eq!(seen, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
     defib_harness::nightly_time_limit(began.elapsed(), LONG / 2);
 }
 
@@ -566,13 +571,13 @@ async fn one_that_falls_silent_while_its_store_is_waited_for_is_told_before_the_
     let began = AwakeInstant::now();
     let deadlines = Deadlines { sign, whole: NEVER };
     let seen = poll::apiserver::poll(&world.client(address), ProbeKind::Apiserver, deadlines).await;
-    assert_eq!(seen, Seen::Unhealthy(Failure::Timeout(Stage::Response)));
+    assert_eq!(seen, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
     defib_harness::nightly_time_limit(began.elapsed(), LONG * 5);
 
     let (address, _) = world.serve(lives_on).await;
     let deadlines = Deadlines { sign, whole: sign * 5 };
     match poll::apiserver::poll(&world.client(address), ProbeKind::Apiserver, deadlines).await {
-        Seen::Healthy(Facts::Apiserver(facts)) => assert!(facts.live && !facts.ready, "{facts:?}"),
+        ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) => assert!(facts.live && !facts.ready, "{facts:?}"),
         other => panic!("{other:?}"),
     }
     assert!(SIGNS.load(Ordering::SeqCst) > 2, "it was asked on and on");
@@ -616,7 +621,7 @@ async fn a_kept_connection_that_turns_out_to_be_closed_is_no_news_and_silence_on
     let (address, _) = world.serve(async |mut stream| while stream.read_u8().await.is_ok() {}).await;
     let mut kept = None;
     let answer = world.client(address).get_over(&mut kept, "/livez", AwakeInstant::now() + SHORT).await;
-    assert_eq!(answer, Err(Failure::Timeout(Stage::Response).into()));
+    assert_eq!(answer, Err(ProbeFailure::Timeout(TimeoutStage::Response).into()));
     assert!(kept.is_none());
 }
 

@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use defib_base::awake_time::timeout;
-use defib_engine::observation::Filesystem;
+use defib_engine::observation::FilesystemUsage;
 use tokio::sync::OwnedMutexGuard;
 use tonic::{Code, Status};
 
@@ -49,7 +49,7 @@ pub(super) struct Hanging {
     /// When the machine booted, in seconds since 1970, as far as it said.
     booted_s: Mutex<Option<u64>>,
     /// The newest answer to [`Call::Mounts`].
-    pub(super) filesystems: Lately<Vec<Filesystem>>,
+    pub(super) filesystems: Lately<Vec<FilesystemUsage>>,
 }
 
 #[derive(Debug, Default)]

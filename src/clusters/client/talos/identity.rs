@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_engine::observation::{Failure, Identity, Stage};
+use defib_engine::observation::{MachineIdentity, ProbeFailure, TimeoutStage};
 
 use super::link::Link;
 use super::state::{HostnameStatus, LocalMember, NodeAddresses, ReadError, SYSTEM, SystemInformation, content, told};
@@ -23,7 +23,7 @@ impl Talos {
     ///
     /// # Errors
     /// [`ReadError`].
-    pub async fn identity(&self, deadline: Duration) -> Result<Identity, ReadError> {
+    pub async fn identity(&self, deadline: Duration) -> Result<MachineIdentity, ReadError> {
         let until = AwakeInstant::now() + deadline;
         let config = self.credential.client_config(until).await?;
         let (channel, shown) = self.held.apart(&config, until).await?;
@@ -48,7 +48,7 @@ impl Talos {
         // Talos in a container has no firmware.
         let uuid = told::<SystemInformation>(system).ok().map(|system| detail(&system.uuid).to_ascii_lowercase());
         let uuid = uuid.filter(|uuid| !uuid.is_empty());
-        Ok(Identity { host_name: detail(&host.hostname), certificate_name, member_id, holds_vip, uuid })
+        Ok(MachineIdentity { host_name: detail(&host.hostname), certificate_name, member_id, holds_vip, uuid })
     }
 
     /// Whether the machine has the cluster's VIP now. None if the cluster has none, or if the machine does not say.
@@ -67,9 +67,9 @@ impl Talos {
         let asked = timeout_at(until, content::<HostnameStatus>(link.clone(), HOST_NAME)).await;
         let host = asked.map_err(|_| silent()).and_then(told::<HostnameStatus>);
         let host = host.map_err(|error| ActError::NotSent(error.into()))?;
-        let who = Identity { host_name: detail(&host.hostname), ..Identity::default() };
+        let who = MachineIdentity { host_name: detail(&host.hostname), ..MachineIdentity::default() };
         let first = self.first_name.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if who.is(meant) || first.is_some_and(|first| who.is(&first)) {
+        if who.matches_node(meant) || first.is_some_and(|first| who.matches_node(&first)) {
             return Ok(());
         }
         Err(ActError::AnotherMachine { meant: meant.clone(), answers: who.host_name })
@@ -77,7 +77,7 @@ impl Talos {
 }
 
 fn silent() -> ReadError {
-    Trouble::from(Failure::Timeout(Stage::Response)).into()
+    Trouble::from(ProbeFailure::Timeout(TimeoutStage::Response)).into()
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{Container, Failure, Stage};
+use defib_engine::observation::{PodContainer, ProbeFailure, TimeoutStage};
 use tonic::{Status, Streaming};
 
 use super::hanging::Call;
@@ -40,7 +40,7 @@ impl Talos {
     /// [`Trouble`].
     pub async fn container_log(
         &self,
-        container: &Container,
+        container: &PodContainer,
         tail_lines: u16,
         deadline: Duration,
     ) -> Result<String, Trouble> {
@@ -51,7 +51,9 @@ impl Talos {
         let ask = |link| async move {
             self.hanging.ask(Call::ContainerLog, deadline * 2 / 3, read(link, request.clone())).await.transpose()
         };
-        self.over_link(deadline, ask).await?.unwrap_or_else(|| Err(Failure::Timeout(Stage::Response).into()))
+        self.over_link(deadline, ask)
+            .await?
+            .unwrap_or_else(|| Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))
     }
 
     /// Reads the kernel's log, at most 8 MiB of it. `hear` gets each line, the oldest first, and collects the result.
@@ -97,7 +99,7 @@ async fn pieces<T: Default>(
         // Empty pieces cost time, too.
         bytes += piece.len().max(PIECE_BYTES_MIN);
         if bytes > bytes_max {
-            return Ok(Err(Failure::TooLarge.into()));
+            return Ok(Err(ProbeFailure::TooLarge.into()));
         }
         take(&mut taken, &piece);
     }

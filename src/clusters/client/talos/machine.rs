@@ -11,7 +11,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_base::awake_time::{TimeoutError, timeout};
-use defib_engine::observation::{CpuTimes, Disk, TalosMachine};
+use defib_engine::observation::{CpuTimes, DiskStats, TalosMachine};
 use tonic::Status;
 
 use super::lately::Lately;
@@ -166,9 +166,9 @@ fn cpu(times: &wire::CpuStat) -> CpuTimes {
     }
 }
 
-fn kept(devices: Vec<wire::DiskStat>) -> Vec<Disk> {
+fn kept(devices: Vec<wire::DiskStat>) -> Vec<DiskStats> {
     let is_disk = |disk: &wire::DiskStat| !NOT_DISKS.iter().any(|name| disk.name.starts_with(name));
-    let disk = |disk: wire::DiskStat| Disk {
+    let disk = |disk: wire::DiskStat| DiskStats {
         name: detail(&disk.name),
         write_completed: disk.write_completed,
         write_time_ms: disk.write_time_ms,

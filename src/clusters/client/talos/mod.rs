@@ -30,9 +30,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use defib_base::awake_time;
-use defib_engine::action::{HEARD_WITHIN, RebootMode};
+use defib_engine::action::{MIN_RESTART_TIMEOUT, RebootMode};
 use defib_engine::observation::{
-    Container, EtcdMember, EtcdMembers, EtcdStatus, Failure, Service, Stage, TalosServices,
+    EtcdMember, EtcdMembers, EtcdStatus, PodContainer, ProbeFailure, TalosService, TalosServices, TimeoutStage,
 };
 use defib_engine::time::UnixMs;
 use tokio::time::Instant;
@@ -74,7 +74,7 @@ const ID_FRAGMENT: usize = 12;
 
 /// Some calls Talos finishes only while the caller waits. defib waits at least this long for them. A kubelet has 10 s
 /// to end, and its volumes have another 10 s; the rest is for an overloaded machine.
-pub const CALLS_FOR: Duration = HEARD_WITHIN;
+pub const CALLS_FOR: Duration = MIN_RESTART_TIMEOUT;
 
 /// The Talos API of one machine.
 #[derive(Debug)]
@@ -196,7 +196,7 @@ impl Talos {
     ///
     /// # Errors
     /// [`Trouble`].
-    pub async fn containers(&self, deadline: Duration) -> Result<Vec<Container>, Trouble> {
+    pub async fn containers(&self, deadline: Duration) -> Result<Vec<PodContainer>, Trouble> {
         let messages = self
             .ask(deadline, |machine| async move {
                 let driver = wire::ContainerDriver::Cri.into();
@@ -254,7 +254,7 @@ impl Talos {
             client_urls: etcd::urls(&member.client_urls),
         };
         let members = list.members.into_iter().take(etcd::MEMBERS_MAX).map(member).collect();
-        Ok(EtcdMembers { cluster_id: 0, members, asked_at: Some(self.held.host()) })
+        Ok(EtcdMembers { cluster_id: 0, members, probed_address: Some(self.held.host()) })
     }
 
     /// Restarts a service, and returns Talos's answer. The request is sent at most once, over a connection made for it.
@@ -304,7 +304,7 @@ impl Talos {
     /// [`ActError`] says whether the container may have been stopped.
     pub async fn restart_container(
         &self,
-        container: &Container,
+        container: &PodContainer,
         send_before: Instant,
         deadline: Duration,
     ) -> Result<(), ActError> {
@@ -386,7 +386,7 @@ impl Talos {
         self.is_meant(&link, connect_by).await?;
         // While defib itself stands still, its deadlines get longer. The permission does not.
         if Instant::now() > send_before {
-            return Err(ActError::NotSent(Failure::Timeout(Stage::Handshake).into()));
+            return Err(ActError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
         }
         self.held.answer(until, call(machine(link))).await.map_err(refused_or_unanswered)
     }
@@ -423,7 +423,7 @@ impl Talos {
 
 /// The id as `Containers` lists it. Without the fragment Talos takes the first container of that name, which may be a
 /// dead one.
-fn id_in_talos(container: &Container) -> String {
+fn id_in_talos(container: &PodContainer) -> String {
     let fragment = container.id.get(..ID_FRAGMENT).unwrap_or(&container.id);
     format!("{}:{}:{fragment}", container.pod, container.name)
 }
@@ -437,7 +437,7 @@ fn etcd_disk(volume: Result<VolumeStatus, ReadError>) -> Result<EtcdDisk, ReadEr
     match volume {
         Ok(volume) if !volume.location.is_empty() => Ok(EtcdDisk::Own),
         Ok(volume) if volume.r#type == DIRECTORY => Ok(EtcdDisk::Ephemeral),
-        Ok(_) => Err(ReadError::Trouble(Failure::Protocol(format!("the partition {ETCD} is nowhere yet")).into())),
+        Ok(_) => Err(ReadError::Trouble(ProbeFailure::Protocol(format!("the partition {ETCD} is nowhere yet")).into())),
         Err(ReadError::Absent(_)) => Ok(EtcdDisk::Ephemeral),
         Err(error) => Err(error),
     }
@@ -459,7 +459,7 @@ fn on_its_own<T: Send + 'static>(
 /// The one message of a reply, or the failure in its metadata.
 fn only<T>(messages: Vec<T>, metadata: impl Fn(&T) -> Option<&wire::Metadata>) -> Result<T, Trouble> {
     let Some(message) = messages.into_iter().next() else {
-        return Err(Failure::Protocol("a reply without a message".to_owned()).into());
+        return Err(ProbeFailure::Protocol("a reply without a message".to_owned()).into());
     };
     let failure = metadata(&message).and_then(|metadata| {
         let status = metadata.status.clone().unwrap_or_default();
@@ -487,7 +487,7 @@ fn refused_or_unanswered(trouble: Trouble) -> ActError {
     if refusal::is_refusal(&trouble) { ActError::Refused(trouble) } else { ActError::Unanswered(trouble) }
 }
 
-fn service(info: wire::ServiceInfo) -> Service {
+fn service(info: wire::ServiceInfo) -> TalosService {
     let healthy = info.health.filter(|health| !health.unknown).map(|health| health.healthy);
     let events = info.events.unwrap_or_default().events;
     let times = |runs: bool| {
@@ -501,13 +501,13 @@ fn service(info: wire::ServiceInfo) -> Service {
     let said = newest.map(|event| detail(&event.msg)).unwrap_or_default();
     let mut this_run = events.iter().rev().take_while(|event| event.state == "Running");
     let was_healthy = this_run.any(|event| event.msg == "Health check successful");
-    Service {
+    TalosService {
         was_healthy,
         id: detail(&info.id),
         state: detail(&info.state),
         healthy,
         ran_at: left.or(began).map(UnixMs),
-        said,
+        last_event: said,
     }
 }
 
@@ -517,13 +517,13 @@ fn unix_ms(stamp: wire::Timestamp) -> Option<i64> {
 
 /// The rows of pods in `kube-system`. Only the row of a pod's sandbox has the pod's UID; its id names no container. The
 /// rows of the pod's containers follow it.
-fn containers(rows: Vec<wire::ContainerInfo>) -> Vec<Container> {
+fn containers(rows: Vec<wire::ContainerInfo>) -> Vec<PodContainer> {
     let mut uids: BTreeMap<String, String> = BTreeMap::new();
     let container = |row: wire::ContainerInfo| {
         if !row.id.contains(':') {
             uids.insert(row.pod_id.clone(), row.uid.clone());
         }
-        Container {
+        PodContainer {
             running: matches!(row.status.as_str(), "CONTAINER_RUNNING" | "SANDBOX_READY"),
             name: detail(&row.name),
             pod: detail(&row.pod_id),

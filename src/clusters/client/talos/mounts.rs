@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::Filesystem;
+use defib_engine::observation::FilesystemUsage;
 
 use super::hanging::Call;
 use super::link::Link;
@@ -20,7 +20,7 @@ const OF_PODS: &str = "/var/lib/kubelet/";
 impl Talos {
     /// The filesystems on the machine's own disks, as it listed them last; empty if that was too long ago. Asks anew if
     /// it is time, and waits at most this long for the answer.
-    pub(super) async fn filesystems(&self, link: Link, within: Duration) -> Vec<Filesystem> {
+    pub(super) async fn filesystems(&self, link: Link, within: Duration) -> Vec<FilesystemUsage> {
         let hanging = Arc::clone(&self.hanging);
         // It keeps an answer that comes late, too.
         let question = async move {
@@ -37,15 +37,15 @@ impl Talos {
 
 /// The filesystems on the machine's own disks, each once. Talos's own image is a loop device that is always full, and
 /// filesystems in memory are not on a disk.
-fn filesystems(mounts: Vec<wire::MountStat>) -> Vec<Filesystem> {
-    let mut kept: Vec<(String, Filesystem)> = Vec::new();
+fn filesystems(mounts: Vec<wire::MountStat>) -> Vec<FilesystemUsage> {
+    let mut kept: Vec<(String, FilesystemUsage)> = Vec::new();
     for mount in mounts {
         let disk = mount.filesystem.strip_prefix("/dev/").is_some_and(|name| !name.starts_with("loop"));
         let known = kept.iter().any(|(device, _)| *device == mount.filesystem);
         if !disk || known || mount.size == 0 || mount.mounted_on.starts_with(OF_PODS) || kept.len() >= FILESYSTEMS_MAX {
             continue;
         }
-        let own = Filesystem {
+        let own = FilesystemUsage {
             mounted_on: detail(&mount.mounted_on),
             size_bytes: mount.size,
             available_bytes: mount.available,
@@ -77,7 +77,7 @@ mod tests {
             mount("/dev/sr0", "/mnt", 0),
         ];
         let kept = filesystems(told.to_vec());
-        let expected = |mounted_on: &str, size_bytes| Filesystem {
+        let expected = |mounted_on: &str, size_bytes| FilesystemUsage {
             mounted_on: mounted_on.to_owned(),
             size_bytes,
             available_bytes: 7,

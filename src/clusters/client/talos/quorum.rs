@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::Why;
+use defib_engine::observation::UnknownCause;
 
 use super::{Talos, Trouble, detail, only, wire};
 
@@ -31,7 +31,7 @@ impl Talos {
         }
         let version = detail(&status.protocol_version);
         let why = format!("etcd {version:?} tells through Talos who is in it without asking its leader");
-        Err(Trouble::Unknown(Why::OwnSide(why)))
+        Err(Trouble::Unknown(UnknownCause::LocalError(why)))
     }
 }
 

@@ -5,7 +5,7 @@
 //! `v1alpha1_server.go`). Any other text proves nothing: a restart is a stop and a start, and may have failed between
 //! the two.
 
-use defib_engine::observation::{Failure, Why};
+use defib_engine::observation::{ProbeFailure, UnknownCause};
 use tonic::Code;
 
 use crate::client::Trouble;
@@ -29,12 +29,12 @@ const TEXTS: [(&str, &str); 9] = [
 /// Talos refused the request, and nothing was done.
 pub(super) fn is_refusal(trouble: &Trouble) -> bool {
     match trouble {
-        Trouble::Failed(Failure::Status { code, detail }) => {
+        Trouble::Failed(ProbeFailure::Status { code, detail }) => {
             let is = |one: &Code| i32::from(*one) == i32::from(*code);
             let says = |(begins, ends): &(&str, &str)| detail.starts_with(begins) && detail.ends_with(ends);
             CODES.iter().any(is) || (is(&Code::Unknown) && TEXTS.iter().any(says))
         }
-        Trouble::Unknown(Why::Unauthorized(_)) => true,
+        Trouble::Unknown(UnknownCause::Unauthorized(_)) => true,
         _ => false,
     }
 }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::{Failure, Why};
+use defib_engine::observation::{ProbeFailure, UnknownCause};
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -96,9 +96,11 @@ impl From<Trouble> for ReadError {
         const ABSENT: i32 = Code::NotFound as i32;
         const NOT_OFFERED: i32 = Code::Unimplemented as i32;
         match trouble {
-            Trouble::Unknown(Why::Unauthorized(text)) => ReadError::Denied(text),
-            Trouble::Failed(Failure::Status { code, detail }) if i32::from(code) == ABSENT => ReadError::Absent(detail),
-            Trouble::Failed(Failure::Status { code, detail }) if i32::from(code) == NOT_OFFERED => {
+            Trouble::Unknown(UnknownCause::Unauthorized(text)) => ReadError::Denied(text),
+            Trouble::Failed(ProbeFailure::Status { code, detail }) if i32::from(code) == ABSENT => {
+                ReadError::Absent(detail)
+            }
+            Trouble::Failed(ProbeFailure::Status { code, detail }) if i32::from(code) == NOT_OFFERED => {
                 ReadError::NotOffered(detail)
             }
             trouble => ReadError::Trouble(trouble),
@@ -109,11 +111,11 @@ impl From<Trouble> for ReadError {
 impl From<ReadError> for Trouble {
     fn from(error: ReadError) -> Trouble {
         let status =
-            |code: Code, detail| Failure::Status { code: u16::try_from(code as i32).unwrap_or(u16::MAX), detail };
+            |code: Code, detail| ProbeFailure::Status { code: u16::try_from(code as i32).unwrap_or(u16::MAX), detail };
         match error {
             ReadError::Absent(text) => status(Code::NotFound, text).into(),
             ReadError::NotOffered(text) => status(Code::Unimplemented, text).into(),
-            ReadError::Denied(text) => Trouble::Unknown(Why::Unauthorized(text)),
+            ReadError::Denied(text) => Trouble::Unknown(UnknownCause::Unauthorized(text)),
             ReadError::Trouble(trouble) => trouble,
         }
     }
@@ -165,9 +167,9 @@ pub(super) fn told<R: Resource>(answer: Result<Option<Vec<u8>>, Status>) -> Resu
 fn read<R: Resource>(content: Option<Vec<u8>>) -> Result<R, ReadError> {
     // A message whose fields all have their defaults is written as no bytes at all. It exists all the same.
     let Some(content) = content else {
-        return Err(ReadError::Trouble(Failure::Protocol(format!("{} without content", R::TYPE)).into()));
+        return Err(ReadError::Trouble(ProbeFailure::Protocol(format!("{} without content", R::TYPE)).into()));
     };
-    let garbage = |error: prost::DecodeError| Failure::Garbage(detail(&format!("{}: {error}", R::TYPE)));
+    let garbage = |error: prost::DecodeError| ProbeFailure::Malformed(detail(&format!("{}: {error}", R::TYPE)));
     R::decode(&content[..]).map_err(|error| ReadError::Trouble(garbage(error).into()))
 }
 
@@ -240,9 +242,12 @@ mod tests {
 
     #[test]
     fn an_answer_without_content_is_none_and_one_of_defaults_is() {
-        assert!(matches!(read::<ServiceStatus>(None), Err(ReadError::Trouble(Trouble::Failed(Failure::Protocol(_))))));
+        assert!(matches!(
+            read::<ServiceStatus>(None),
+            Err(ReadError::Trouble(Trouble::Failed(ProbeFailure::Protocol(_))))
+        ));
         assert_eq!(read::<ServiceStatus>(Some(Vec::new())), Ok(ServiceStatus::default()));
         let cut = read::<LocalMember>(Some(vec![0x0a, 0x10, 0x30]));
-        assert!(matches!(cut, Err(ReadError::Trouble(Trouble::Failed(Failure::Garbage(_))))));
+        assert!(matches!(cut, Err(ReadError::Trouble(Trouble::Failed(ProbeFailure::Malformed(_))))));
     }
 }

@@ -1,6 +1,6 @@
 //! Messages in the wire format, written by hand from the field numbers; and failures inside OK replies.
 
-use defib_engine::observation::Why;
+use defib_engine::observation::UnknownCause;
 use prost::Message;
 
 use super::*;
@@ -50,25 +50,25 @@ fn services_and_version_are_read() {
     let list = [field(1, &field(1, b"cp1")), field(2, &kubelet), field(2, &etcd), field(15, b"later")].concat();
     let reply: wire::ServiceListResponse = read(&field(1, &list));
     let list = only(reply.messages, |list| list.metadata.as_ref()).unwrap();
-    let services: Vec<Service> = list.services.into_iter().map(service).collect();
+    let services: Vec<TalosService> = list.services.into_iter().map(service).collect();
     assert_eq!(
         services,
         [
-            Service {
+            TalosService {
                 was_healthy: false,
                 id: "kubelet".to_owned(),
                 state: "Running".to_owned(),
                 healthy: Some(true),
                 ran_at: Some(UnixMs(9_000)),
-                said: "Started".to_owned(),
+                last_event: "Started".to_owned(),
             },
-            Service {
+            TalosService {
                 was_healthy: false,
                 id: "etcd".to_owned(),
                 state: "Preparing".to_owned(),
                 healthy: None,
                 ran_at: None,
-                said: String::new()
+                last_event: String::new()
             },
         ]
     );
@@ -251,17 +251,17 @@ fn a_failure_inside_an_ok_reply_is_a_failure() {
     assert_eq!(failed(field(1, b"cp1")), Ok(()));
     assert_eq!(
         failed(field(2, b"no such node")),
-        Err(Trouble::Failed(Failure::Status { code: 2, detail: "no such node".to_owned() }))
+        Err(Trouble::Failed(ProbeFailure::Status { code: 2, detail: "no such node".to_owned() }))
     );
     let denied = [field(2, b"rpc error"), field(3, &[number(1, 7), field(2, b"not authorized")].concat())].concat();
-    assert_eq!(failed(denied), Err(Trouble::Unknown(Why::Unauthorized("rpc error".to_owned()))));
+    assert_eq!(failed(denied), Err(Trouble::Unknown(UnknownCause::Unauthorized("rpc error".to_owned()))));
     let status_alone = field(3, &[number(1, 14), field(2, b"connection refused")].concat());
     assert_eq!(
         failed(status_alone),
-        Err(Trouble::Failed(Failure::Status { code: 14, detail: "connection refused".to_owned() }))
+        Err(Trouble::Failed(ProbeFailure::Status { code: 14, detail: "connection refused".to_owned() }))
     );
     let empty = only(Vec::<wire::Version>::new(), |version| version.metadata.as_ref()).map(drop);
-    assert_eq!(empty, Err(Trouble::Failed(Failure::Protocol("a reply without a message".to_owned()))));
+    assert_eq!(empty, Err(Trouble::Failed(ProbeFailure::Protocol("a reply without a message".to_owned()))));
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn only_a_clear_no_counts_as_not_done() {
     for code in [Code::Unknown, Code::Internal, Code::Unavailable, Code::Cancelled, Code::DeadlineExceeded] {
         assert!(matches!(ended(code), ActError::Unanswered(_)), "{code:?}");
     }
-    assert!(matches!(refused_or_unanswered(Failure::Reset.into()), ActError::Unanswered(_)));
+    assert!(matches!(refused_or_unanswered(ProbeFailure::Reset.into()), ActError::Unanswered(_)));
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use defib_engine::observation::{Failure, TlsFault};
+use defib_engine::observation::{ProbeFailure, TlsFault};
 use defib_engine::time::UnixMs;
 use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerIncompatible};
@@ -15,13 +15,13 @@ use crate::client::{certificate, detail};
 
 /// The failure of the server that this error shows.
 #[must_use]
-pub fn classify(error: &Error) -> Failure {
+pub fn classify(error: &Error) -> ProbeFailure {
     let text = match error {
         // One example is plain HTTP on the port.
-        Error::InvalidMessage(_) => return Failure::Garbage("not TLS".to_owned()),
+        Error::InvalidMessage(_) => return ProbeFailure::Malformed("not TLS".to_owned()),
         Error::InvalidCertificate(fault) => return of_certificate(fault),
         Error::AlertReceived(alert) => {
-            return Failure::Tls { fault: TlsFault::Alert(u8::from(*alert)), detail: detail(&of_alert(*alert)) };
+            return ProbeFailure::Tls { fault: TlsFault::Alert(u8::from(*alert)), detail: detail(&of_alert(*alert)) };
         }
         Error::PeerIncompatible(why) => of_difference(why).to_owned(),
         Error::NoCertificatesPresented => "it shows no certificate".to_owned(),
@@ -29,7 +29,7 @@ pub fn classify(error: &Error) -> Failure {
         Error::PeerSentOversizedRecord => "it sent more than TLS allows at once".to_owned(),
         _ => "it does not keep to the rules of TLS".to_owned(),
     };
-    Failure::Tls { fault: TlsFault::Other, detail: detail(&text) }
+    ProbeFailure::Tls { fault: TlsFault::Other, detail: detail(&text) }
 }
 
 /// The certificate comes from this CA, which defib does not trust.
@@ -61,7 +61,7 @@ pub(crate) fn unlisted(fingerprint: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(Unlisted(fingerprint)))).into()
 }
 
-fn of_certificate(error: &CertificateError) -> Failure {
+fn of_certificate(error: &CertificateError) -> ProbeFailure {
     let at = |time: &UnixTime| {
         humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_secs(time.as_secs()))
     };
@@ -91,7 +91,7 @@ fn of_certificate(error: &CertificateError) -> Failure {
         }
         error => (TlsFault::Other, of_odd_certificate(error).to_owned()),
     };
-    Failure::Tls { fault, detail: detail(&text) }
+    ProbeFailure::Tls { fault, detail: detail(&text) }
 }
 
 fn of_odd_certificate(error: &CertificateError) -> &'static str {

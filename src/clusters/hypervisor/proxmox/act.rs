@@ -6,8 +6,8 @@
 use std::time::{Duration, Instant};
 
 use defib_base::awake_time;
-use defib_engine::action::{PRIORITY_UNITS, VmAt, VmDeed};
-use defib_engine::record::Outcome;
+use defib_engine::action::{PRIORITY_CPU_UNITS, VmLocation, VmOperation};
+use defib_engine::record::StepOutcome;
 
 use super::api::{Ended, Order, OrderError, Proxmox, Vm, VmStatus};
 use crate::client::Trouble;
@@ -15,31 +15,31 @@ use crate::client::Trouble;
 /// QEMU's word for a running machine.
 const RUNS: &str = "running";
 
-fn outcome(error: OrderError) -> Outcome {
+fn outcome(error: OrderError) -> StepOutcome {
     match error {
-        OrderError::NotSent(_) => Outcome::Failed(error.to_string()),
-        OrderError::Refused(_) => Outcome::Refused(error.to_string()),
-        OrderError::Unanswered(_) => Outcome::Unknown(error.to_string()),
+        OrderError::NotSent(_) => StepOutcome::Failed(error.to_string()),
+        OrderError::Refused(_) => StepOutcome::Refused(error.to_string()),
+        OrderError::Unanswered(_) => StepOutcome::Unknown(error.to_string()),
     }
 }
 
 pub(super) async fn run(
     hypervisor: &Proxmox,
-    (deed, at): (VmDeed, &VmAt),
+    (deed, at): (VmOperation, &VmLocation),
     send_before: Instant,
     deadline: Duration,
-) -> Outcome {
+) -> StepOutcome {
     let machine = Machine { hypervisor, vm: Vm { host: &at.host, id: at.id }, send_before, deadline };
     let done = match deed {
-        VmDeed::Start => machine.order_there(Order::Start).await.map(|ended| match ended {
+        VmOperation::Start => machine.order_there(Order::Start).await.map(|ended| match ended {
             Ended::Done => "started".to_owned(),
             Ended::Queued => "the resource manager (HA) starts it".to_owned(),
         }),
-        VmDeed::Resume => machine.order_there(Order::Resume).await.map(|_| "resumed".to_owned()),
-        VmDeed::Reset => machine.reset().await,
-        VmDeed::Prioritise => machine.prioritise().await,
+        VmOperation::Resume => machine.order_there(Order::Resume).await.map(|_| "resumed".to_owned()),
+        VmOperation::Reset => machine.reset().await,
+        VmOperation::Prioritise => machine.prioritise().await,
     };
-    done.map_or_else(|not_done| not_done, Outcome::Done)
+    done.map_or_else(|not_done| not_done, StepOutcome::Done)
 }
 
 /// One machine, and the deadlines for orders to it.
@@ -51,36 +51,36 @@ struct Machine<'a> {
 }
 
 impl Machine<'_> {
-    async fn order(&self, order: Order<'_>) -> Result<Ended, Outcome> {
+    async fn order(&self, order: Order<'_>) -> Result<Ended, StepOutcome> {
         self.hypervisor.order(self.vm, order, self.send_before.into(), self.deadline).await.map_err(outcome)
     }
 
     /// The same, if the machine is still on that host. Without this check Proxmox would begin a task first.
-    async fn order_there(&self, order: Order<'_>) -> Result<Ended, Outcome> {
+    async fn order_there(&self, order: Order<'_>) -> Result<Ended, StepOutcome> {
         self.status().await?;
         self.order(order).await
     }
 
     /// The machine's answer. A machine that is no longer on the host has moved.
-    fn there<T>(&self, told: Result<Option<T>, Trouble>) -> Result<T, Outcome> {
+    fn there<T>(&self, told: Result<Option<T>, Trouble>) -> Result<T, StepOutcome> {
         let Vm { host, id } = self.vm;
         match told {
             Ok(Some(told)) => Ok(told),
-            Ok(None) => Err(Outcome::Failed(format!("nothing was sent: VM {id} is no longer on {host}"))),
-            Err(trouble) => Err(Outcome::Failed(format!("nothing was sent: {trouble}"))),
+            Ok(None) => Err(StepOutcome::Failed(format!("nothing was sent: VM {id} is no longer on {host}"))),
+            Err(trouble) => Err(StepOutcome::Failed(format!("nothing was sent: {trouble}"))),
         }
     }
 
-    async fn status(&self) -> Result<VmStatus, Outcome> {
+    async fn status(&self) -> Result<VmStatus, StepOutcome> {
         self.there(self.hypervisor.vm(self.vm, awake_time::AwakeInstant::now() + self.deadline).await)
     }
 
     /// Resets only a running machine, because a paused one would stay paused afterwards.
-    async fn reset(&self) -> Result<String, Outcome> {
+    async fn reset(&self) -> Result<String, StepOutcome> {
         let (id, before) = (self.vm.id, self.status().await?);
         if before.state != RUNS || before.answers != Some(true) {
             let state = if before.state == RUNS { "hangs in its QEMU" } else { before.state.as_str() };
-            return Err(Outcome::Failed(format!("nothing was sent: VM {id} does not simply run ({state})")));
+            return Err(StepOutcome::Failed(format!("nothing was sent: VM {id} does not simply run ({state})")));
         }
         self.order(Order::Reset).await?;
         match self.status().await {
@@ -92,20 +92,22 @@ impl Machine<'_> {
     }
 
     /// The outcome has the old value, and the command that restores it.
-    async fn prioritise(&self) -> Result<String, Outcome> {
+    async fn prioritise(&self) -> Result<String, StepOutcome> {
         let config = self.hypervisor.vm_config(self.vm, awake_time::AwakeInstant::now() + self.deadline).await;
         let (id, config) = (self.vm.id, self.there(config)?);
-        if config.cpu_units.is_some_and(|units| units >= PRIORITY_UNITS) {
-            return Err(Outcome::Failed(format!("nothing was sent: VM {id} has cpuunits {PRIORITY_UNITS} or more")));
+        if config.cpu_units.is_some_and(|units| units >= PRIORITY_CPU_UNITS) {
+            return Err(StepOutcome::Failed(format!(
+                "nothing was sent: VM {id} has cpuunits {PRIORITY_CPU_UNITS} or more"
+            )));
         }
         let digest = config.digest.unwrap_or_default();
-        self.order(Order::Share { cpu_units: PRIORITY_UNITS, digest: &digest }).await?;
+        self.order(Order::Share { cpu_units: PRIORITY_CPU_UNITS, digest: &digest }).await?;
         let (before, undo) = match config.cpu_units {
             Some(units) => (units.to_string(), format!("qm set {id} --cpuunits {units}")),
             None => ("not set".to_owned(), format!("qm set {id} --delete cpuunits")),
         };
         Ok(format!(
-            "cpuunits {before} → {PRIORITY_UNITS}; to undo it: {undo}. If Terraform or Pulumi manages the VM, write `cpu {{ units = {PRIORITY_UNITS} }}` there, too"
+            "cpuunits {before} → {PRIORITY_CPU_UNITS}; to undo it: {undo}. If Terraform or Pulumi manages the VM, write `cpu {{ units = {PRIORITY_CPU_UNITS} }}` there, too"
         ))
     }
 }
@@ -140,23 +142,23 @@ mod tests {
                 _ => well(&format!(r#"{{"upid":"{UPID}","status":"stopped","exitstatus":"OK"}}"#)),
             })
         };
-        let (pve, at) = (Pve::new(answer).await, VmAt { host: "pve1".to_owned(), id: 101 });
-        let outcome = run(&pve.client(), (VmDeed::Reset, &at), Instant::now() + WITHIN, WITHIN).await;
+        let (pve, at) = (Pve::new(answer).await, VmLocation { host: "pve1".to_owned(), id: 101 });
+        let outcome = run(&pve.client(), (VmOperation::Reset, &at), Instant::now() + WITHIN, WITHIN).await;
         let waits = "reset; it stands still (prelaunch) until somebody resumes it: `qm resume 101`";
-        assert_eq!(outcome, Outcome::Done(waits.to_owned()));
+        assert_eq!(outcome, StepOutcome::Done(waits.to_owned()));
     }
 
     #[tokio::test]
     async fn a_machine_that_moved_since_the_decision_is_not_touched() {
-        let at = VmAt { host: "pve1".to_owned(), id: 101 };
-        for deed in [VmDeed::Start, VmDeed::Resume, VmDeed::Reset, VmDeed::Prioritise] {
+        let at = VmLocation { host: "pve1".to_owned(), id: 101 };
+        for deed in [VmOperation::Start, VmOperation::Resume, VmOperation::Reset, VmOperation::Prioritise] {
             let gone = |request: &str| match request.contains("/tasks?") {
                 true => Some(well("[]")),
                 false => Some(refusal("9/error_500_gone_from_host.json")),
             };
             let pve = Pve::new(gone).await;
             let outcome = run(&pve.client(), (deed, &at), Instant::now() + WITHIN, WITHIN).await;
-            assert!(matches!(&outcome, Outcome::Failed(why) if why.contains("no longer on pve1")), "{outcome:?}");
+            assert!(matches!(&outcome, StepOutcome::Failed(why) if why.contains("no longer on pve1")), "{outcome:?}");
             assert!(pve.asked().iter().all(|asked| asked.starts_with("GET ")), "{:?}", pve.asked());
         }
     }

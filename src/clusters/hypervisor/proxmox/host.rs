@@ -11,7 +11,9 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
-use defib_engine::observation::{BegunTask, DefibPlace, Failure, GuestUse, HostTask, HypervisorHost, Obeys, Why};
+use defib_engine::observation::{
+    DefibLocation, GuestUsage, HostTask, HypervisorHost, ProbeFailure, StartedHostTask, UnknownCause, VmPermissions,
+};
 
 use super::api::{self, Allowed, GuestKind, HostStatus, Vm};
 use super::round::Round;
@@ -47,12 +49,12 @@ pub(super) struct HostLook {
     status: HostStatus,
     tasks: Vec<HostTask>,
     scanned_pool: Option<String>,
-    begun: Vec<BegunTask>,
+    begun: Vec<StartedHostTask>,
     /// The rights of defib's tokens. None if they are unknown.
     rights: Option<Allowed>,
     /// For each guest with a high use: the share of its time, in percent, in which it waited for a processor.
     pressure: BTreeMap<u64, f64>,
-    defib: Option<DefibPlace>,
+    defib: Option<DefibLocation>,
 }
 
 impl Guest {
@@ -68,15 +70,15 @@ impl Guest {
         let look = if online {
             self.look_at_host(&round, &name, closely, until).await
         } else {
-            Err(Failure::Unreachable.into())
+            Err(ProbeFailure::Unreachable.into())
         };
         match look {
             Ok(look) => {
                 let obeys = obeys(look.rights.as_ref(), id);
-                Ok(HypervisorHost { obeys, ..facts(&round, &name, &look, &self.datacenter.nodes()) })
+                Ok(HypervisorHost { permissions: obeys, ..facts(&round, &name, &look, &self.datacenter.nodes()) })
             }
             // No endpoint gets an answer from the host. Only its own address shows whether it is down.
-            Err(Trouble::Failed(failure)) if !online || is_peers_word(&failure) || !failure.proves_machine() => {
+            Err(Trouble::Failed(failure)) if !online || is_peers_word(&failure) || !failure.proves_machine_up() => {
                 let member = round.cluster.members.iter().find(|member| member.name == name);
                 let Some(address) = member.and_then(|member| member.address) else {
                     return Err(unknown(format!("nobody reaches {name}, and its address is not known: {failure}")));
@@ -98,7 +100,9 @@ impl Guest {
         let host = known.close.as_ref().map(|(_, vm)| &vm.host).or(known.ran_on.as_ref());
         let is_endpoint = host.is_some_and(|host| self.datacenter.client.asks(host));
         match trouble {
-            Trouble::Failed(failure) if failure.proves_absent() || !failure.proves_machine() && !is_endpoint => {
+            Trouble::Failed(failure)
+                if failure.proves_process_down() || !failure.proves_machine_up() && !is_endpoint =>
+            {
                 unknown(format!("no endpoint of {} answers: {failure}", self.datacenter.name))
             }
             trouble => trouble,
@@ -139,7 +143,7 @@ impl Guest {
             tasks: under_way
                 .map(|task| HostTask { kind: task.upid.kind, guest: task.upid.guest })
                 .chain(background)
-                .take(HypervisorHost::TASKS_MAX)
+                .take(HypervisorHost::MAX_TASKS)
                 .collect(),
             scanned_pool,
             rights: rights.ok(),
@@ -170,41 +174,41 @@ fn users<'a>(round: &'a Round, host: &'a str) -> Vec<(f64, &'a api::Guest)> {
     let uses = |guest: &'a api::Guest| Some((round.cpu(guest)? * guest.cpus?, guest));
     let mut users: Vec<_> = round.running(host).filter_map(uses).collect();
     users.sort_by(|(one, _), (other, _)| other.total_cmp(one));
-    users.truncate(HypervisorHost::GUESTS_MAX);
+    users.truncate(HypervisorHost::MAX_GUESTS);
     users
 }
 
 /// The newest tasks that change something.
-fn begun(tasks: &[api::Task]) -> Vec<BegunTask> {
-    let told = |api::Task { upid, .. }: &api::Task| BegunTask {
+fn begun(tasks: &[api::Task]) -> Vec<StartedHostTask> {
+    let told = |api::Task { upid, .. }: &api::Task| StartedHostTask {
         kind: upid.kind.clone(),
         guest: upid.guest,
         user: upid.user.clone(),
-        at: upid.began,
+        started_at: upid.began,
     };
     let mut all: Vec<_> = tasks.iter().filter(|task| !IDLE.contains(&task.upid.kind.as_str())).map(told).collect();
-    all.sort_by_key(|task| std::cmp::Reverse(task.at));
-    all.truncate(HypervisorHost::TASKS_MAX);
+    all.sort_by_key(|task| std::cmp::Reverse(task.started_at));
+    all.truncate(HypervisorHost::MAX_TASKS);
     all
 }
 
 /// Another host reports that this host does not answer.
-fn is_peers_word(failure: &Failure) -> bool {
-    matches!(failure, Failure::Status { code: 595..=599, .. })
+fn is_peers_word(failure: &ProbeFailure) -> bool {
+    matches!(failure, ProbeFailure::Status { code: 595..=599, .. })
 }
 
 /// Whether Proxmox would accept an order about this machine.
-fn obeys(rights: Option<&Allowed>, id: u64) -> Obeys {
+fn obeys(rights: Option<&Allowed>, id: u64) -> VmPermissions {
     match rights {
-        Some((_, None)) => Obeys::NoToken,
-        Some((_, Some(Err(Trouble::Unknown(Why::Unauthorized(said)))))) => Obeys::Refuses(said.clone()),
-        None | Some((_, Some(Err(_)))) => Obeys::Yes,
+        Some((_, None)) => VmPermissions::NoToken,
+        Some((_, Some(Err(Trouble::Unknown(UnknownCause::Unauthorized(said)))))) => VmPermissions::Denied(said.clone()),
+        None | Some((_, Some(Err(_)))) => VmPermissions::Full,
         Some((_, Some(Ok(act)))) => {
             let (needed, path) = ("VM.PowerMgmt", format!("/vms/{id}"));
             match (act.has(needed, &path), act.has("VM.Config.CPU", &path)) {
-                (true, true) => Obeys::Yes,
-                (true, false) => Obeys::OnlyPower,
-                (false, _) => Obeys::Refuses(format!("it lacks {needed} on {path}")),
+                (true, true) => VmPermissions::Full,
+                (true, false) => VmPermissions::PowerOnly,
+                (false, _) => VmPermissions::Denied(format!("it lacks {needed} on {path}")),
             }
         }
     }
@@ -218,8 +222,8 @@ fn facts(round: &Round, name: &str, look: &HostLook, nodes: &BTreeMap<u64, Strin
         let sum: Option<u64> = round.running(name).map(of).sum();
         sum.filter(|_| look.rights.as_ref().is_some_and(|(watch, _)| watch.has("VM.Audit", "/vms")))
     };
-    let has_defib = |vm: u64| matches!(&look.defib, Some(DefibPlace::Vm { id, .. }) if *id == vm);
-    let guest = |(cpus_used, guest): (f64, &api::Guest)| GuestUse {
+    let has_defib = |vm: u64| matches!(&look.defib, Some(DefibLocation::Vm { id, .. }) if *id == vm);
+    let guest = |(cpus_used, guest): (f64, &api::Guest)| GuestUsage {
         id: guest.id,
         name: guest.name.clone().unwrap_or_default(),
         cpus_used,
@@ -231,20 +235,25 @@ fn facts(round: &Round, name: &str, look: &HostLook, nodes: &BTreeMap<u64, Strin
         name: name.to_owned(),
         cpu_percent: told.and_then(|host| host.cpu).map(|cpu| cpu * 100.0),
         cpus: told.and_then(|host| host.cpus).or(look.status.cpus),
-        cpus_promised: promised(|guest| whole(guest.cpus?)),
+        cpus_allocated: promised(|guest| whole(guest.cpus?)),
         memory_total_bytes: told.and_then(|host| host.memory_bytes).or(look.status.memory_bytes),
         memory_used_bytes: told.and_then(|host| host.memory_used_bytes),
-        memory_promised_bytes: promised(|guest| guest.memory_bytes),
+        memory_allocated_bytes: promised(|guest| guest.memory_bytes),
         swap_used_bytes: look.status.swap_used_bytes,
         memory_shared_bytes: look.status.memory_shared_bytes,
         guests: users(round, name).into_iter().map(guest).collect(),
         tasks: look.tasks.clone(),
-        begun: look.begun.clone(),
-        defib: look.defib.clone(),
-        obeys: Obeys::Yes,
+        recent_tasks: look.begun.clone(),
+        defib_location: look.defib.clone(),
+        permissions: VmPermissions::Full,
         no_quorum: round.cluster.quorate == Some(false),
-        scanned_pool: look.scanned_pool.clone(),
-        others: round.roomiest().filter(|other| *other != name).take(HypervisorHost::OTHERS_MAX).cloned().collect(),
+        scrubbing_pool: look.scanned_pool.clone(),
+        other_hosts: round
+            .roomiest()
+            .filter(|other| *other != name)
+            .take(HypervisorHost::MAX_OTHER_HOSTS)
+            .cloned()
+            .collect(),
     }
 }
 
@@ -266,6 +275,9 @@ mod tests {
         };
         let tasks: Vec<_> = (1..20).map(|second| task(second, "qmstart")).chain([task(20, "vncproxy")]).collect();
         let told = begun(&tasks);
-        assert_eq!((told.len(), told[0].at.0, told[0].user.as_str()), (HypervisorHost::TASKS_MAX, 19_000, "ann@pve"));
+        assert_eq!(
+            (told.len(), told[0].started_at.0, told[0].user.as_str()),
+            (HypervisorHost::MAX_TASKS, 19_000, "ann@pve")
+        );
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_engine::observation::{Failure, Stage};
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use tokio::task::JoinSet;
 
 use super::api::{Guest as Machine, GuestKind, Vm, VmConfig, WATCH};
@@ -49,7 +49,7 @@ impl Identity {
 impl Datacenter {
     /// The identities of all machines, as far as they could be read by `until`.
     pub(super) async fn identities(&self, round: &Round, until: AwakeInstant) -> Result<Identities, Trouble> {
-        let silent = |_| Trouble::from(Failure::Timeout(Stage::Response));
+        let silent = |_| Trouble::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut known = timeout_at(until, self.identities.lock()).await.map_err(silent)?;
         let own = self.own.get_or_init(Own::read);
         let asked = |guest: &&Machine| guest.kind == GuestKind::Vm && !guest.template || own.may_be(guest);

@@ -1,7 +1,7 @@
 //! A node's virtual machine, as Proxmox reports it.
 
 use defib_base::awake_time::AwakeInstant;
-use defib_engine::observation::{StoppedBy, VirtualMachine, VmState};
+use defib_engine::observation::{VirtualMachine, VmState, VmStopInitiator};
 
 use super::api::{self, Task, Upid, Vm, VmConfig, VmStatus};
 use super::identity::Identities;
@@ -63,13 +63,14 @@ impl Guest {
         let told = VirtualMachine {
             state: state(&guest.state),
             lock: guest.lock.clone(),
-            ha: guest.ha.clone(),
+            ha_state: guest.ha.clone(),
             cpu_percent: round.cpu(guest).map(|cpu| cpu * 100.0),
             ..close.clone()
         };
         let runs = [&told, close].iter().all(|one| one.state == VmState::Running);
-        let plain = runs && close.answers != Some(false) && told.ill().is_none();
-        let still = at.elapsed() < CLOSE_SERVES && guest.host == close.host && told.work().next().is_none();
+        let plain = runs && close.qmp_responds != Some(false) && told.describe_problem().is_none();
+        let still =
+            at.elapsed() < CLOSE_SERVES && guest.host == close.host && told.active_operations().next().is_none();
         let calm = !round.is_busy(&guest.host) && !round.is_old(guest);
         (plain && still && calm).then_some(told)
     }
@@ -119,7 +120,7 @@ impl Guest {
     /// task proves something only on the host on which the machine last ran.
     async fn would_know(&self, machine: &VirtualMachine, until: AwakeInstant) -> bool {
         let ran_here = self.known().ran_on.as_ref() == Some(&machine.host);
-        if machine.stopped_by == Some(StoppedBy::Itself) && !ran_here {
+        if machine.stopped_by == Some(VmStopInitiator::Guest) && !ran_here {
             return false;
         }
         let rights = self.datacenter.client.rights(until).await;
@@ -159,7 +160,7 @@ impl Guest {
         VirtualMachine {
             id,
             host: host.to_owned(),
-            answers: status.answers,
+            qmp_responds: status.answers,
             stopped_by: own
                 .as_ref()
                 .filter(|_| state.is_off())
@@ -168,10 +169,10 @@ impl Guest {
             starts_with_host: config.starts_with_host,
             lock: status.lock.or(config.lock),
             task: task.or_else(|| running(&whole, &of_all)),
-            ha: status.ha.filter(|_| status.ha_managed),
+            ha_state: status.ha.filter(|_| status.ha_managed),
             cpu_units: config.cpu_units.or(usual),
             cpu_units_default: usual,
-            cpu_units_beside: usual.and_then(|usual| self.beside(round, host, usual, all)),
+            neighbour_cpu_units: usual.and_then(|usual| self.beside(round, host, usual, all)),
             cpu_limit: config.cpu_limit,
             cpu_percent: status.cpu.map(|cpu| cpu * 100.0),
             pressure_cpu_percent: status.pressure_cpu_percent,
@@ -180,7 +181,7 @@ impl Guest {
                 .memory_bytes
                 .zip(status.memory_left_bytes)
                 .map(|(all, left)| all.saturating_sub(left)),
-            memory_least_bytes: config.memory_least_bytes,
+            balloon_min_bytes: config.memory_least_bytes,
             unverified: false,
             uuid: None,
         }

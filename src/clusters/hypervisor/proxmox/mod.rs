@@ -28,8 +28,8 @@ use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
 use defib_config as config;
-use defib_engine::observation::{HypervisorHost, VirtualMachine, Why, WorkerVm};
-use defib_engine::record::Outcome;
+use defib_engine::observation::{HypervisorHost, UnknownCause, VirtualMachine, WorkerVm};
+use defib_engine::record::StepOutcome;
 use tokio::sync::Mutex as Turn;
 
 use self::api::Proxmox;
@@ -136,7 +136,7 @@ impl Machine for Guest {
         Box::pin(self.host(closely, until))
     }
 
-    fn order<'a>(&'a self, Order { deed, at, send_before, deadline }: Order<'a>) -> Answer<'a, Outcome> {
+    fn order<'a>(&'a self, Order { deed, at, send_before, deadline }: Order<'a>) -> Answer<'a, StepOutcome> {
         Box::pin(act::run(&self.datacenter.client, (deed, at), send_before, deadline))
     }
 }
@@ -144,5 +144,5 @@ impl Machine for Guest {
 /// The reason why the state is unknown although Proxmox answers. It lies in the configuration or in a temporary state,
 /// and is no failure of the node.
 fn unknown(text: String) -> Trouble {
-    Trouble::Unknown(Why::OwnSide(text))
+    Trouble::Unknown(UnknownCause::LocalError(text))
 }

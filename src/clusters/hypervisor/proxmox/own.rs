@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::Path;
 
 use defib_base::file;
-use defib_engine::observation::DefibPlace;
+use defib_engine::observation::DefibLocation;
 
 use super::api::{Guest, GuestKind, VmConfig};
 use super::identity::Identities;
@@ -53,17 +53,17 @@ fn word(path: &Path) -> Option<String> {
 }
 
 /// Where defib itself runs on a host. None if it does not run there.
-pub(super) fn place(round: &Round, host: &str, all: &Identities) -> Option<DefibPlace> {
+pub(super) fn place(round: &Round, host: &str, all: &Identities) -> Option<DefibLocation> {
     let is_own = |guest: &&Guest| all.get(&guest.id).is_some_and(|one| one.runs_defib);
     if let Some(guest) = round.running(host).find(is_own) {
         let (id, name) = (guest.id, guest.name.clone().unwrap_or_default());
         return Some(match guest.kind {
-            GuestKind::Vm => DefibPlace::Vm { id, name },
-            GuestKind::Container => DefibPlace::Container { id, name },
+            GuestKind::Vm => DefibLocation::Vm { id, name },
+            GuestKind::Container => DefibLocation::Container { id, name },
         });
     }
     let member = round.cluster.members.iter().find(|member| member.name == host)?;
-    is_own_address(member.address?).then_some(DefibPlace::Host)
+    is_own_address(member.address?).then_some(DefibLocation::Host)
 }
 
 /// Whether this machine has the address. Only then the kernel also uses it as the source of a connection to it. No

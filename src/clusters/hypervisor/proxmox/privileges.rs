@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
 use defib_config as config;
-use defib_engine::observation::Why;
+use defib_engine::observation::UnknownCause;
 
 use super::api::{ACT, Proxmox, WATCH};
 use crate::client::Trouble;
@@ -29,7 +29,7 @@ pub(super) async fn missing(client: &Proxmox, configured: &config::Hypervisor, v
                 let paths = vms.iter().map(|id| format!("/vms/{id}"));
                 all.extend(paths.filter_map(|path| sentence(&token.id, act.lacks(ACT, &path), &path)));
             }
-            Err(Trouble::Unknown(Why::Unauthorized(_))) => {}
+            Err(Trouble::Unknown(UnknownCause::Unauthorized(_))) => {}
             Err(trouble) => all.push(format!("the token {} for {name} cannot be used: {trouble}", token.id)),
         }
     }

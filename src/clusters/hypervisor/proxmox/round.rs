@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_engine::observation::{Failure, Stage};
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
 
 use super::Datacenter;
 use super::api::{Cluster, Guest, GuestKind, Host, Resources};
@@ -47,7 +47,7 @@ impl Datacenter {
     /// Returns the last round if it is recent enough, else asks for a new one.
     pub(super) async fn round(&self, closely: bool, until: AwakeInstant) -> Result<Arc<Round>, Trouble> {
         let began = AwakeInstant::now();
-        let silent = |_| Trouble::from(Failure::Timeout(Stage::Response));
+        let silent = |_| Trouble::from(ProbeFailure::Timeout(TimeoutStage::Response));
         let mut last = timeout_at(until, self.last.lock()).await.map_err(silent)?;
         let serves = if closely { SERVES_WAITING } else { SERVES };
         // A caller that waited during a failed round gets the same failure, because another attempt would fail as well.

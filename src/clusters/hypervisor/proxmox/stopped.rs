@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use defib_engine::observation::StoppedBy;
+use defib_engine::observation::VmStopInitiator;
 
 use super::api::Task;
 
@@ -16,12 +16,12 @@ const SHALL_NOT_RUN: [&str; 3] = ["stopped", "disabled", "request_stop"];
 const HOST_STOPS_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// `own`: the machine's tasks, the newest first; `host`: its host's tasks; `ha`: the resource manager's state.
-pub(super) fn stopped_by(own: &[Task], host: &[Task], ha: Option<&str>) -> StoppedBy {
+pub(super) fn stopped_by(own: &[Task], host: &[Task], ha: Option<&str>) -> VmStopInitiator {
     if ha.is_some_and(|word| SHALL_NOT_RUN.contains(&word)) {
-        return StoppedBy::Manager;
+        return VmStopInitiator::HaManager;
     }
     if host.iter().any(|task| task.upid.kind == "startall" && task.end.is_none()) {
-        return StoppedBy::Host;
+        return VmStopInitiator::Host;
     }
     // A refused task changed nothing.
     let did = |task: &&Task| task.is_done() != Some(false);
@@ -29,7 +29,7 @@ pub(super) fn stopped_by(own: &[Task], host: &[Task], ha: Option<&str>) -> Stopp
         ["qmstart", "qmstop", "qmshutdown", "qmsuspend", "qmrollback"].contains(&task.upid.kind.as_str())
     };
     let Some(last) = own.iter().filter(power).find(did).filter(|task| task.upid.kind != "qmstart") else {
-        return StoppedBy::Itself;
+        return VmStopInitiator::Guest;
     };
     // If the host did not start again since, a person stopped all guests on purpose.
     let booted_since =
@@ -40,8 +40,8 @@ pub(super) fn stopped_by(own: &[Task], host: &[Task], ha: Option<&str>) -> Stopp
             && (0..=HOST_STOPS_FOR.as_millis()).contains(&u128::try_from(before).unwrap_or(u128::MAX))
     };
     if host.iter().any(|task| of_host(task) && booted_since(task)) {
-        StoppedBy::Host
+        VmStopInitiator::Host
     } else {
-        StoppedBy::Person(last.upid.user.clone())
+        VmStopInitiator::User(last.upid.user.clone())
     }
 }

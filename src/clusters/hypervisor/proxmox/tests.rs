@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_engine::observation::{DefibPlace, HostTask, HypervisorHost, Obeys, StoppedBy, VmState};
+use defib_engine::observation::{DefibLocation, HostTask, HypervisorHost, VmPermissions, VmState, VmStopInitiator};
 use serde_json::{Value, json};
 
 use super::api::tests::{Pve, refusal, sample, well};
@@ -12,7 +12,7 @@ use super::round::Round;
 use super::stopped::stopped_by;
 use super::*;
 use crate::hypervisor::poll;
-use defib_engine::observation::{Facts, ProbeKind, Seen};
+use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
 
 const WITHIN: Duration = Duration::from_secs(30);
 
@@ -84,8 +84,8 @@ const OWN: Option<&str> = Some("00000000-0000-4000-8000-000000000101");
 
 async fn machine(guest: &Guest, closely: bool) -> Result<VirtualMachine, String> {
     match poll(guest, ProbeKind::HypervisorVm, closely, WITHIN).await {
-        Seen::Healthy(Facts::HypervisorVm(machine)) => Ok(*machine),
-        Seen::Unknown(why) => Err(why.to_string()),
+        ProbeOutcome::Healthy(ProbeData::HypervisorVm(machine)) => Ok(*machine),
+        ProbeOutcome::Unknown(why) => Err(why.to_string()),
         other => panic!("{other:?}"),
     }
 }
@@ -101,8 +101,8 @@ async fn a_machine_is_looked_at_closely_where_somebody_waits_and_in_passing_othe
     let close = machine(&guest, false).await.unwrap();
     assert_eq!((close.id, close.host.as_str(), &close.state), (101, "pve1", &VmState::Running));
     assert_eq!(close.uuid.as_deref(), OWN);
-    assert_eq!((close.answers, close.cpu_units, close.cpu_units_default), (Some(true), Some(100), Some(100)));
-    assert_eq!((close.cpu_units_beside, close.pressure_cpu_percent), (Some(100), Some(71.2)));
+    assert_eq!((close.qmp_responds, close.cpu_units, close.cpu_units_default), (Some(true), Some(100), Some(100)));
+    assert_eq!((close.neighbour_cpu_units, close.pressure_cpu_percent), (Some(100), Some(71.2)));
     assert_eq!((looks(&pve), close.cpu_percent), (1, Some(48.0)), "the first look is a close one");
     let passing = machine(&guest, false).await.unwrap();
     assert_eq!((looks(&pve), passing.cpu_percent), (1, Some(40.0)), "the round tells");
@@ -168,8 +168,8 @@ async fn a_machine_that_left_the_list_is_gone_only_for_a_token_that_sees_every_m
 async fn a_host_tells_what_it_has_and_who_uses_it() {
     let pve = pve(json!({"status": "running", "cpu": 0.5})).await;
     let seen = poll(&guest(&pve, Some(101), None), ProbeKind::HypervisorHost, true, WITHIN).await;
-    let Seen::Healthy(Facts::HypervisorHost(host)) = seen else { panic!("{seen:?}") };
-    let HypervisorHost { name, cpu_percent, cpus, memory_promised_bytes, guests, .. } = *host;
+    let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = seen else { panic!("{seen:?}") };
+    let HypervisorHost { name, cpu_percent, cpus, memory_allocated_bytes: memory_promised_bytes, guests, .. } = *host;
     assert_eq!((name.as_str(), cpu_percent, cpus), ("pve1", Some(37.0), Some(16)));
     assert_eq!((guests[0].id, guests[0].cpus_used), (101, 2.0));
     assert_eq!(memory_promised_bytes, None, "Proxmox knows nothing of two guests, so there is no sum");
@@ -192,21 +192,21 @@ async fn promised_memory_counts_what_runs_and_is_unknown_where_a_guest_may_be_hi
     ];
     let all: Value = guests.into_iter().chain(hosts).collect();
     for (rights, promised, obeys) in [
-        (json!({"/": {"VM.Audit": 1, "Sys.Audit": 1, "VM.PowerMgmt": 1}}), Some(gib(10)), Obeys::OnlyPower),
+        (json!({"/": {"VM.Audit": 1, "Sys.Audit": 1, "VM.PowerMgmt": 1}}), Some(gib(10)), VmPermissions::PowerOnly),
         (
             json!({"/": {"VM.Audit": 1, "Sys.Audit": 1, "VM.PowerMgmt": 1, "VM.Config.CPU": 1}}),
             Some(gib(10)),
-            Obeys::Yes,
+            VmPermissions::Full,
         ),
         (
             json!({"/": {"Sys.Audit": 1}, "/vms/101": {"VM.Audit": 1}}),
             None,
-            Obeys::Refuses("it lacks VM.PowerMgmt on /vms/101".to_owned()),
+            VmPermissions::Denied("it lacks VM.PowerMgmt on /vms/101".to_owned()),
         ),
     ] {
         let pve = pve_allowing(all.clone(), json!([]), "running", rights).await;
         let host = host(&pve, Own::default()).await;
-        assert_eq!((host.memory_promised_bytes, host.obeys), (promised, obeys));
+        assert_eq!((host.memory_allocated_bytes, host.permissions), (promised, obeys));
     }
 }
 
@@ -228,7 +228,7 @@ async fn host(pve: &Pve, own: Own) -> HypervisorHost {
     let guest = guest(pve, Some(101), None);
     guest.datacenter.own.set(own).unwrap();
     match poll(&guest, ProbeKind::HypervisorHost, true, WITHIN).await {
-        Seen::Healthy(Facts::HypervisorHost(host)) => *host,
+        ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) => *host,
         other => panic!("{other:?}"),
     }
 }
@@ -243,8 +243,8 @@ async fn a_busy_host_tells_how_long_guests_wait_and_what_else_runs() {
         hosts.for_each(|host| host["cpu"] = cpu.into());
         let pve = pve_with(all, json!([])).await;
         let host = host(&pve, Own::default()).await;
-        assert_eq!(host.scanned_pool.is_some(), looked == 1);
-        assert!(!host.others.contains(&host.name), "{:?}", host.others);
+        assert_eq!(host.scrubbing_pool.is_some(), looked == 1);
+        assert!(!host.other_hosts.contains(&host.name), "{:?}", host.other_hosts);
         assert_eq!((looks(&pve), host.guests[0].pressure_cpu_percent, host.tasks), (looked, waits, runs));
     }
 }
@@ -257,11 +257,11 @@ async fn a_host_that_its_peers_have_lost_is_asked_at_its_own_address() {
     let member = |address: Value| json!([{"type": "node", "name": "pve1", "online": 0, "ip": address}]);
     let nobody = pve_with(all.clone(), member(Value::Null)).await;
     let seen = poll(&guest(&nobody, Some(101), None), ProbeKind::HypervisorHost, true, WITHIN).await;
-    assert!(matches!(&seen, Seen::Unknown(why) if why.to_string().contains("nobody reaches pve1")), "{seen:?}");
+    assert!(matches!(&seen, ProbeOutcome::Unknown(why) if why.to_string().contains("nobody reaches pve1")), "{seen:?}");
     // No Proxmox runs on this machine, and its kernel refuses the connection. So the host is up.
     let lives = pve_with(all, member("127.0.0.1".into())).await;
     let seen = poll(&guest(&lives, Some(101), None), ProbeKind::HypervisorHost, true, WITHIN).await;
-    assert_eq!(seen, Seen::Unhealthy(defib_engine::observation::Failure::Refused));
+    assert_eq!(seen, ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::Refused));
 }
 
 #[tokio::test]
@@ -303,21 +303,21 @@ async fn defib_finds_itself_among_the_guests_of_a_host_and_on_the_host() {
         uuid: uuid.map(str::to_owned),
         macs: vec![mac.to_owned()],
     };
-    let (other, vm) = ("02:00:00:00:09:09", DefibPlace::Vm { id: 101, name: "cp1".to_owned() });
-    let in_container = DefibPlace::Container { id: 301, name: "tools.example".to_owned() };
+    let (other, vm) = ("02:00:00:00:09:09", DefibLocation::Vm { id: 101, name: "cp1".to_owned() });
+    let in_container = DefibLocation::Container { id: 301, name: "tools.example".to_owned() };
     for (own, address, expected) in [
         (own("x", None, "02:00:00:00:01:01"), "192.0.2.11", Some(vm.clone())),
         (own("x", OWN, other), "192.0.2.11", Some(vm)),
         (own("tools", None, "02:00:00:00:03:01"), "192.0.2.11", Some(in_container)),
         // Another user's container has the same name.
         (own("tools", None, other), "192.0.2.11", None),
-        (own("pve1", None, other), "127.0.0.1", Some(DefibPlace::Host)),
+        (own("pve1", None, other), "127.0.0.1", Some(DefibLocation::Host)),
     ] {
         let mut all = resources(&json!({"status": "running", "cpu": 0.5}));
         all.as_array_mut().unwrap().push(container.clone());
         let pve = pve_with(all, json!([{"type": "node", "name": "pve1", "online": 1, "ip": address}])).await;
         let named = own.name.clone();
-        assert_eq!(host(&pve, own).await.defib, expected, "{named:?} {address}");
+        assert_eq!(host(&pve, own).await.defib_location, expected, "{named:?} {address}");
         let asked = pve.asked().iter().filter(|asked| asked.contains("lxc/301/config")).count();
         assert_eq!(asked, usize::from(named.as_deref() == Some("tools")), "no other container is read");
     }
@@ -347,19 +347,19 @@ fn task(kind: &str, began_s: i64, end: Option<&str>, guest: &str) -> Task {
 fn who_stopped_a_machine_is_told_by_what_happened_and_not_by_a_name() {
     let own = |kind: &str, began_s, end| vec![task(kind, began_s, end, "101")];
     let whole = |kind: &str, began_s, end| vec![task(kind, began_s, end, "")];
-    let (person, ok) = (StoppedBy::Person("root@pam".to_owned()), Some("OK"));
+    let (person, ok) = (VmStopInitiator::User("root@pam".to_owned()), Some("OK"));
     let down = [whole("startall", 1_300, ok), whole("stopall", 990, ok)].concat();
     let cases = [
         (own("qmshutdown", 1_000, ok), vec![], None, person.clone()),
-        (own("qmstop", 1_000, ok), down.clone(), None, StoppedBy::Host),
+        (own("qmstop", 1_000, ok), down.clone(), None, VmStopInitiator::Host),
         (own("qmstop", 1_000, ok), whole("stopall", 990, ok), None, person.clone()),
         (own("qmrollback", 1_000, ok), vec![], None, person.clone()),
         (own("qmstop", 100_000, ok), down, None, person),
-        (own("qmstop", 1_000, Some("VM is locked (backup)")), vec![], None, StoppedBy::Itself),
-        (own("qmstart", 1_000, ok), vec![], None, StoppedBy::Itself),
-        (vec![], whole("startall", 2_000, None), None, StoppedBy::Host),
-        (vec![], vec![], Some("stopped"), StoppedBy::Manager),
-        (vec![], vec![], Some("started"), StoppedBy::Itself),
+        (own("qmstop", 1_000, Some("VM is locked (backup)")), vec![], None, VmStopInitiator::Guest),
+        (own("qmstart", 1_000, ok), vec![], None, VmStopInitiator::Guest),
+        (vec![], whole("startall", 2_000, None), None, VmStopInitiator::Host),
+        (vec![], vec![], Some("stopped"), VmStopInitiator::HaManager),
+        (vec![], vec![], Some("started"), VmStopInitiator::Guest),
     ];
     for (own, whole, ha, expected) in cases {
         assert_eq!(stopped_by(&own, &whole, ha), expected, "{own:?} {whole:?}");

@@ -22,7 +22,7 @@ use defib_base::sanitize::format_error_chain;
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_config::{Cluster, Kubeconfig, Kubernetes};
 use defib_engine::observation::NodeName;
-use defib_engine::route::Route;
+use defib_engine::route::ApiRoute;
 use tokio::sync::watch;
 
 use origin::Origin;
@@ -107,7 +107,7 @@ impl Keeper {
     }
 
     /// Keeps the file up to date until the program ends.
-    pub(super) async fn keep(self, mut routes: watch::Receiver<Route>) {
+    pub(super) async fn keep(self, mut routes: watch::Receiver<ApiRoute>) {
         let mut goal = None;
         let net = SubsystemHealthReporter::new(SubsystemKind::Kubeconfig, &self.cluster);
         loop {
@@ -136,7 +136,7 @@ impl Keeper {
     }
 
     /// `before` is the previous server. It stays if no better one is known.
-    fn goal(&self, route: &Route, before: Option<Goal>) -> Goal {
+    fn goal(&self, route: &ApiRoute, before: Option<Goal>) -> Goal {
         if let Some(address) = self.lifeline {
             return Goal::There(address, "through the lifeline, which leads to a ready API server".to_owned());
         }

@@ -63,7 +63,7 @@ impl Desk {
             arm_unproven: Vec::new(),
             snapshots: None,
             maintenance: Vec::new(),
-            thresholds: defib_engine::threshold::Thresholds::default(),
+            thresholds: defib_engine::threshold::ThresholdOverrides::default(),
             lifeline: Some(Lifeline { listen: None, connections: 1, kubeconfig: Some(kubeconfig) }),
             logs: None,
             cluster_api: None,
@@ -81,7 +81,7 @@ impl Desk {
         self.folder.path().join(name)
     }
 
-    fn write(&self, route: &Route) -> Result<String, String> {
+    fn write(&self, route: &ApiRoute) -> Result<String, String> {
         let keeper = Keeper::new(&self.cluster).unwrap();
         let goal = keeper.goal(route, None);
         keeper.write(&goal).map_err(|error| format_error_chain(&error))?;
@@ -89,8 +89,8 @@ impl Desk {
     }
 }
 
-fn route(direct: bool, ready: &[&str]) -> Route {
-    Route { direct, ready: ready.iter().map(ToString::to_string).collect(), ..Route::default() }
+fn route(direct: bool, ready: &[&str]) -> ApiRoute {
+    ApiRoute { direct, ready: ready.iter().map(ToString::to_string).collect(), ..ApiRoute::default() }
 }
 
 #[test]

@@ -18,7 +18,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use defib_engine::observation::{MemoryUser, OomReport, RanOut};
+use defib_engine::observation::{MemoryConsumer, OomReport, OomScope};
 
 /// Of a longer table, the smaller half is dropped.
 const TASKS_MAX: usize = 2_048;
@@ -121,14 +121,14 @@ impl Report {
         self.at_ms.filter(|began| began.abs_diff(at_ms) <= WRITTEN_WITHIN_MS)?;
         let page = self.page_bytes(kill).unwrap_or(USUAL_PAGE_BYTES);
         let (ran_out, limit_bytes) = match (kill.contains("cgroup out of memory"), self.of_pod) {
-            (true, true) => (RanOut::Pod, self.cgroup_bytes),
-            (true, false) => (RanOut::Cgroup, self.cgroup_bytes),
+            (true, true) => (OomScope::Pod, self.cgroup_bytes),
+            (true, false) => (OomScope::Cgroup, self.cgroup_bytes),
             (false, _) => {
                 let managed = self.ram_pages.map(|ram| ram.saturating_sub(self.reserved_pages));
-                (RanOut::Machine, managed.map(|pages| pages.saturating_mul(page)))
+                (OomScope::Machine, managed.map(|pages| pages.saturating_mul(page)))
             }
         };
-        let user = |task: &Task| MemoryUser {
+        let user = |task: &Task| MemoryConsumer {
             name: task.name.clone(),
             bytes: task.own.saturating_mul(page),
             score_adj: task.score_adj,
@@ -136,11 +136,11 @@ impl Report {
         let used = self.tasks.iter().fold(self.dropped_pages, |sum, task| sum.saturating_add(task.own));
         let first = limit_bytes.map(|limit| self.first(limit / page)).unwrap_or_default();
         Some(OomReport {
-            ran_out,
+            scope: ran_out,
             limit_bytes,
             used_bytes: used.saturating_mul(page),
-            users: largest(self.tasks.iter().map(user)),
-            first: first.into_iter().map(user).collect(),
+            top_consumers: largest(self.tasks.iter().map(user)),
+            kill_order: first.into_iter().map(user).collect(),
         })
     }
 
@@ -170,13 +170,13 @@ impl Report {
 }
 
 /// The largest users. Processes of one name count as one, with the highest `oom_score_adj` of them.
-fn largest(users: impl Iterator<Item = MemoryUser>) -> Vec<MemoryUser> {
-    let mut by_name: BTreeMap<String, MemoryUser> = BTreeMap::new();
+fn largest(users: impl Iterator<Item = MemoryConsumer>) -> Vec<MemoryConsumer> {
+    let mut by_name: BTreeMap<String, MemoryConsumer> = BTreeMap::new();
     for user in users {
-        let sum = by_name.entry(user.name.clone()).or_insert_with(|| MemoryUser { bytes: 0, ..user.clone() });
+        let sum = by_name.entry(user.name.clone()).or_insert_with(|| MemoryConsumer { bytes: 0, ..user.clone() });
         (sum.bytes, sum.score_adj) = (sum.bytes.saturating_add(user.bytes), sum.score_adj.max(user.score_adj));
     }
-    let mut users: Vec<MemoryUser> = by_name.into_values().collect();
+    let mut users: Vec<MemoryConsumer> = by_name.into_values().collect();
     users.sort_by_key(|user| Reverse(user.bytes));
     users.into_iter().take(USERS_MAX).collect()
 }

@@ -13,7 +13,7 @@
 //! round. A failure of that connection shows what failed: the machine, the process, or its answer.
 
 use defib_base::awake_time::{AwakeInstant, sleep, sleep_until};
-use defib_engine::observation::{Apiserver, Facts, Failure, ProbeKind, Seen, Stage};
+use defib_engine::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage};
 
 use crate::client::kubernetes::{Answer, Connection, Kubernetes, Shown};
 use crate::client::{Trouble, detail};
@@ -33,12 +33,12 @@ const NO_ANSWER: &str = "no answer in time";
 const ALONE: u32 = 3;
 
 /// Probes one API server. For `/readyz` and `/livez` 200 and 500 are answers; every other status is a failure.
-pub async fn poll(client: &Kubernetes, kind: ProbeKind, deadlines: Deadlines) -> Seen {
+pub async fn poll(client: &Kubernetes, kind: ProbeKind, deadlines: Deadlines) -> ProbeOutcome {
     let answer = match kind {
-        ProbeKind::ApiserverVersion => version(client, deadlines).await.map(Facts::ApiserverVersion),
-        _ => ask(client, deadlines).await.map(Facts::Apiserver),
+        ProbeKind::ApiserverVersion => version(client, deadlines).await.map(ProbeData::ApiserverVersion),
+        _ => ask(client, deadlines).await.map(ProbeData::Apiserver),
     };
-    answer.map_or_else(Seen::from, Seen::Healthy)
+    answer.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }
 
 async fn version(client: &Kubernetes, deadlines: Deadlines) -> Result<String, Trouble> {
@@ -49,10 +49,10 @@ async fn version(client: &Kubernetes, deadlines: Deadlines) -> Result<String, Tr
 fn version_in(body: &str) -> Result<String, Trouble> {
     let told: Option<serde_json::Value> = serde_json::from_str(body).ok();
     let version = told.as_ref().and_then(|told| told["gitVersion"].as_str());
-    version.map(detail).ok_or_else(|| Failure::Garbage("it names no version".to_owned()).into())
+    version.map(detail).ok_or_else(|| ProbeFailure::Malformed("it names no version".to_owned()).into())
 }
 
-async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<Apiserver, Trouble> {
+async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<ApiserverStatus, Trouble> {
     let began = AwakeInstant::now();
     let (sign_by, until) = (began + deadlines.sign, began + deadlines.whole);
     let ready = client.get(READY, until);
@@ -70,7 +70,7 @@ async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<Apiserver, Tro
                 facts.live = match client.get(LIVE, (AwakeInstant::now() + deadlines.sign).min(until)).await {
                     Ok(answer) => live(answer)?.live,
                     // The server answered a moment ago, so it is not dead. But nothing shows that it is healthy.
-                    Err(Trouble::Failed(Failure::Timeout(_))) => false,
+                    Err(Trouble::Failed(ProbeFailure::Timeout(_))) => false,
                     Err(trouble) => return Err(trouble),
                 };
             }
@@ -94,7 +94,7 @@ async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<Apiserver, Tro
             }
             match sign(client, &mut other, by).await {
                 // The server answered, even if only with an error status.
-                Ok(_) | Err(Trouble::Unknown(_) | Trouble::Failed(Failure::Status { .. })) => {}
+                Ok(_) | Err(Trouble::Unknown(_) | Trouble::Failed(ProbeFailure::Status { .. })) => {}
                 Err(Trouble::Failed(failed)) => return failed,
             }
         }
@@ -107,34 +107,45 @@ async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<Apiserver, Tro
     match answer {
         Ok(answer) => {
             let facts = readiness(answer, began)?;
-            Ok(Apiserver { live: facts.ready || beside.live, ..facts })
+            Ok(ApiserverStatus { live: facts.ready || beside.live, ..facts })
         }
-        Err(Trouble::Failed(Failure::Timeout(Stage::Response))) => {
-            Ok(Apiserver { failing: vec![NO_ANSWER.to_owned()], took: began.elapsed(), ..beside })
+        Err(Trouble::Failed(ProbeFailure::Timeout(TimeoutStage::Response))) => {
+            Ok(ApiserverStatus { failing_checks: vec![NO_ANSWER.to_owned()], latency: began.elapsed(), ..beside })
         }
         Err(trouble) => Err(trouble),
     }
 }
 
 /// Asks `/livez` over a second connection.
-async fn sign(client: &Kubernetes, other: &mut Option<Connection>, by: AwakeInstant) -> Result<Apiserver, Trouble> {
+async fn sign(
+    client: &Kubernetes,
+    other: &mut Option<Connection>,
+    by: AwakeInstant,
+) -> Result<ApiserverStatus, Trouble> {
     live(client.get_over(other, LIVE, by).await?)
 }
 
 /// The facts from `/readyz`. Of liveness it only shows that a ready server is alive.
-fn readiness(answer: Answer, asked: AwakeInstant) -> Result<Apiserver, Trouble> {
+fn readiness(answer: Answer, asked: AwakeInstant) -> Result<ApiserverStatus, Trouble> {
     let took = asked.elapsed();
     let (ready, answer) = verdict(answer)?;
     let Shown { sha256: certificate_sha256, not_after: certificate_not_after } = answer.certificate;
     let failing = if ready { Vec::new() } else { failing(&answer.body) };
-    Ok(Apiserver { ready, live: ready, failing, took, certificate_sha256, certificate_not_after })
+    Ok(ApiserverStatus {
+        ready,
+        live: ready,
+        failing_checks: failing,
+        latency: took,
+        certificate_sha256,
+        certificate_not_after,
+    })
 }
 
 /// The facts from `/livez`. It shows nothing of readiness.
-fn live(answer: Answer) -> Result<Apiserver, Trouble> {
+fn live(answer: Answer) -> Result<ApiserverStatus, Trouble> {
     let (live, answer) = verdict(answer)?;
     let Shown { sha256: certificate_sha256, not_after: certificate_not_after } = answer.certificate;
-    Ok(Apiserver { live, certificate_sha256, certificate_not_after, ..Apiserver::default() })
+    Ok(ApiserverStatus { live, certificate_sha256, certificate_not_after, ..ApiserverStatus::default() })
 }
 
 fn verdict(answer: Answer) -> Result<(bool, Answer), Trouble> {
@@ -206,7 +217,7 @@ mod tests {
         let body = "{\n  \"major\": \"1\",\n  \"gitVersion\": \"v1.34.4\",\n  \"platform\": \"linux/amd64\"\n}";
         assert_eq!(version_in(body), Ok("v1.34.4".to_owned()));
         for body in ["", "ok", "[]", "{\"gitVersion\": 1}", "{\"major\": \"1\"}"] {
-            assert!(matches!(version_in(body), Err(Trouble::Failed(Failure::Garbage(_)))), "{body}");
+            assert!(matches!(version_in(body), Err(Trouble::Failed(ProbeFailure::Malformed(_)))), "{body}");
         }
     }
 
@@ -215,7 +226,7 @@ mod tests {
         let answer = |status| Answer { status, body: "b".to_owned(), certificate: Shown::default(), retry_after: None };
         assert_eq!(verdict(answer(200)), Ok((true, answer(200))));
         assert_eq!(verdict(answer(500)), Ok((false, answer(500))));
-        let failure = Failure::Status { code: 429, detail: "b".to_owned() };
+        let failure = ProbeFailure::Status { code: 429, detail: "b".to_owned() };
         assert_eq!(verdict(answer(429)), Err(Trouble::Failed(failure)));
     }
 }

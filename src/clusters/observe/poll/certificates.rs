@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
-use defib_engine::observation::{Facts, ProbeKind, Seen, Served, ServerCertificate};
+use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, ServerCertificate, TlsServer};
 
 use crate::client::{Trouble, certificate, detail, handshake};
 
@@ -25,19 +25,19 @@ pub struct Servers {
 }
 
 /// Looks at all servers at once. If none shows a certificate, returns the first failure.
-pub async fn poll(servers: &Servers, _: ProbeKind, deadline: Duration) -> Seen {
+pub async fn poll(servers: &Servers, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
     let until = AwakeInstant::now() + deadline;
     let look = |server, port| look(server, SocketAddr::new(servers.address, port), until);
     let talos = async {
         match servers.talos {
-            Some(port) => look(Served::Talos, port).await,
+            Some(port) => look(TlsServer::Talos, port).await,
             None => Ok(None),
         }
     };
     let (apiserver, etcd, peers, talos) = tokio::join!(
-        look(Served::Apiserver, servers.apiserver),
-        look(Served::Etcd, servers.etcd),
-        look(Served::EtcdPeers, ETCD_PEERS),
+        look(TlsServer::Apiserver, servers.apiserver),
+        look(TlsServer::Etcd, servers.etcd),
+        look(TlsServer::EtcdPeers, ETCD_PEERS),
         talos,
     );
     let (mut shown, mut first) = (Vec::new(), None);
@@ -49,18 +49,22 @@ pub async fn poll(servers: &Servers, _: ProbeKind, deadline: Duration) -> Seen {
     }
     match first {
         Some(trouble) if shown.is_empty() => trouble.into(),
-        _ => Seen::Healthy(Facts::Certificates(shown)),
+        _ => ProbeOutcome::Healthy(ProbeData::Certificates(shown)),
     }
 }
 
 /// None if the date of the certificate cannot be read.
-async fn look(server: Served, address: SocketAddr, until: AwakeInstant) -> Result<Option<ServerCertificate>, Trouble> {
+async fn look(
+    server: TlsServer,
+    address: SocketAddr,
+    until: AwakeInstant,
+) -> Result<Option<ServerCertificate>, Trouble> {
     let chain = handshake::shown_at(address, until).await?;
     Ok(certificate_of(server, &chain))
 }
 
 /// A chain expires with the first of its certificates that expires.
-fn certificate_of(server: Served, chain: &[Vec<u8>]) -> Option<ServerCertificate> {
+fn certificate_of(server: TlsServer, chain: &[Vec<u8>]) -> Option<ServerCertificate> {
     let names = chain.first().and_then(|leaf| certificate::common_name(leaf)).map(|name| detail(&name));
     let (from, until) = chain.iter().filter_map(|one| certificate::validity(one)).min_by_key(|(_, until)| *until)?;
     let (not_after, lifetime) = (certificate::unix_ms(until)?, until.duration_since(from).ok());
@@ -78,10 +82,10 @@ mod tests {
         let server = Server::tls(acceptor, async |_| {}).await;
         let servers = Servers { address: LOOPBACK, apiserver: 1, etcd: server.address.port(), talos: Some(1) };
         let seen = poll(&servers, ProbeKind::Certificates, Duration::from_secs(5)).await;
-        let Seen::Healthy(Facts::Certificates(shown)) = seen else { panic!("{seen:?}") };
-        assert_eq!(shown.iter().map(|one| one.server).collect::<Vec<_>>(), [Served::Etcd]);
+        let ProbeOutcome::Healthy(ProbeData::Certificates(shown)) = seen else { panic!("{seen:?}") };
+        assert_eq!(shown.iter().map(|one| one.server).collect::<Vec<_>>(), [TlsServer::Etcd]);
         let nobody = Servers { etcd: 1, ..servers };
         let seen = poll(&nobody, ProbeKind::Certificates, Duration::from_secs(5)).await;
-        assert!(matches!(seen, Seen::Unhealthy(_)), "{seen:?}");
+        assert!(matches!(seen, ProbeOutcome::Unhealthy(_)), "{seen:?}");
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
 use defib_config::Ports;
-use defib_engine::observation::{Credential, Facts, ProbeKind, Seen};
+use defib_engine::observation::{CredentialInfo, ProbeData, ProbeKind, ProbeOutcome};
 
 use crate::client::certificate::unix_ms;
 use crate::client::kept::{Kept, Look};
@@ -28,10 +28,10 @@ pub struct Own {
 }
 
 /// Reads all of them at once. A disk that does not answer is a problem of the credential, not a failure of the probe.
-pub async fn poll(own: &Own, _: ProbeKind, deadline: Duration) -> Seen {
+pub async fn poll(own: &Own, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
     let until = AwakeInstant::now() + deadline;
     let look = async |what: &str, kept: &Option<Arc<Kept>>, port: u16| match kept {
-        Some(kept) => Some(Credential { port: Some(port), ..credential(what, kept.look(until).await, own.vip) }),
+        Some(kept) => Some(CredentialInfo { port: Some(port), ..credential(what, kept.look(until).await, own.vip) }),
         None => None,
     };
     let (kubernetes, etcd, talos) = tokio::join!(
@@ -39,24 +39,24 @@ pub async fn poll(own: &Own, _: ProbeKind, deadline: Duration) -> Seen {
         look("etcd", &own.etcd, own.ports.etcd),
         look("talos", &own.talos, own.ports.talos)
     );
-    Seen::Healthy(Facts::Credentials([kubernetes, etcd, talos].into_iter().flatten().collect()))
+    ProbeOutcome::Healthy(ProbeData::Credentials([kubernetes, etcd, talos].into_iter().flatten().collect()))
 }
 
-fn credential(what: &str, look: Look, vip: Option<IpAddr>) -> Credential {
+fn credential(what: &str, look: Look, vip: Option<IpAddr>) -> CredentialInfo {
     let (certificate_file, authority_file) =
         look.holds.files.map(|(ours, theirs)| (ours.display().to_string(), theirs.display().to_string())).unzip();
     let address = |endpoint: &String| Endpoint::read(endpoint)?.address();
     let names_vip = look.holds.endpoints.iter().any(|endpoint| vip.is_some() && address(endpoint) == vip);
-    Credential {
-        what: what.to_owned(),
+    CredentialInfo {
+        purpose: what.to_owned(),
         not_after: look.holds.not_after.and_then(unix_ms),
         problem: look.problem,
         groups: look.holds.groups,
-        names_vip,
+        uses_vip: names_vip,
         port: None,
         certificate_file,
-        authority_file,
-        authority_not_after: look.holds.authority_not_after.and_then(unix_ms),
+        ca_file: authority_file,
+        ca_not_after: look.holds.authority_not_after.and_then(unix_ms),
         lifetime: look.holds.lifetime,
     }
 }
@@ -75,7 +75,7 @@ mod tests {
         let names = |endpoints: &[&str], vip: Option<&str>| {
             let endpoints = endpoints.iter().map(|endpoint| (*endpoint).to_owned()).collect();
             let look = Look { holds: Holds { endpoints, ..Holds::default() }, problem: None };
-            credential("talos", look, vip.map(|vip| vip.parse().unwrap())).names_vip
+            credential("talos", look, vip.map(|vip| vip.parse().unwrap())).uses_vip
         };
         let vip = Some("192.0.2.100");
         assert!(names(&["192.0.2.1", "192.0.2.100"], vip) && names(&["192.0.2.100:50000"], vip));
@@ -93,7 +93,7 @@ mod tests {
         let kept = |credential| Some(Arc::new(Kept::new(Files::new(credential))));
         let ports = Ports { apiserver: 6_443, etcd: 2_379, talos: 50_000 };
         let own = Own { kubernetes: kept(&good), etcd: None, talos: kept(&missing), vip: None, ports };
-        let Seen::Healthy(Facts::Credentials(found)) =
+        let ProbeOutcome::Healthy(ProbeData::Credentials(found)) =
             poll(&own, ProbeKind::Credentials, Duration::from_secs(10)).await
         else {
             unreachable!("it never fails")
@@ -101,11 +101,11 @@ mod tests {
         assert_eq!(found.len(), 2);
         // 2100-12-31T00:00:00Z.
         let end = Some(UnixMs(4_133_894_400_000));
-        assert_eq!((found[0].what.as_str(), found[0].not_after, &found[0].problem), ("kubernetes", end, &None));
+        assert_eq!((found[0].purpose.as_str(), found[0].not_after, &found[0].problem), ("kubernetes", end, &None));
         assert_eq!(found[0].port, Some(6_443));
-        assert_eq!(found[0].authority_file.as_deref(), good.ca.to_str());
-        assert!(found[0].authority_not_after.is_some());
-        assert_eq!((found[1].what.as_str(), found[1].not_after), ("talos", None));
+        assert_eq!(found[0].ca_file.as_deref(), good.ca.to_str());
+        assert!(found[0].ca_not_after.is_some());
+        assert_eq!((found[1].purpose.as_str(), found[1].not_after), ("talos", None));
         assert!(found[1].problem.as_ref().unwrap().contains("absent.key"), "{found:?}");
     }
 }

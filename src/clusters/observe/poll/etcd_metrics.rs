@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
 use defib_base::promtext::PrometheusSample;
-use defib_engine::observation::{EtcdMetrics, Facts, Failure, Histogram, ProbeKind, Seen};
+use defib_engine::observation::{EtcdMetrics, HistogramSample, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
 
 use crate::client::exposition::Exposition;
 
@@ -44,13 +44,13 @@ const NAMES: [&str; 22] = [
 ];
 
 /// Scrapes once. An answer with 200 and without etcd's metrics comes from another server.
-pub async fn poll(client: &Exposition, _: ProbeKind, deadline: Duration) -> Seen {
+pub async fn poll(client: &Exposition, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
     let mut metrics = EtcdMetrics::default();
     let scraped = client.scrape(&NAMES, AwakeInstant::now() + deadline, |sample| note(&mut metrics, &sample)).await;
     match scraped {
         Err(trouble) => trouble.into(),
         Ok(()) if metrics.has_leader.is_none() && metrics.fsync.buckets.is_empty() => {
-            Seen::Unhealthy(Failure::Garbage("these are no figures of etcd's".to_owned()))
+            ProbeOutcome::Unhealthy(ProbeFailure::Malformed("these are no figures of etcd's".to_owned()))
         }
         Ok(()) => {
             // Go shows a counter by peer only after it first counted. A missing counter means zero.
@@ -58,7 +58,7 @@ pub async fn poll(client: &Exposition, _: ProbeKind, deadline: Duration) -> Seen
             for histogram in [&mut metrics.fsync, &mut metrics.commit, &mut metrics.peer_round_trip] {
                 histogram.buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
             }
-            Seen::Healthy(Facts::EtcdMetrics(Box::new(metrics)))
+            ProbeOutcome::Healthy(ProbeData::EtcdMetrics(Box::new(metrics)))
         }
     }
 }
@@ -115,7 +115,7 @@ fn note(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
 }
 
 /// Adds one sample to a histogram. There may be one sample a peer.
-fn add(histogram: &mut Histogram, part: &str, sample: &PrometheusSample<'_>) {
+fn add(histogram: &mut HistogramSample, part: &str, sample: &PrometheusSample<'_>) {
     match part {
         "_sum" => histogram.sum += sample.value,
         "_count" => histogram.count += sample.value,
@@ -184,7 +184,7 @@ etcd_network_peer_sent_failures_total{To="a"} 4
 etcd_network_peer_sent_failures_total{To="b"} 5
 "#,
         );
-        let expected = Histogram { buckets: vec![(0.1, 12.0), (f64::INFINITY, 13.0)], sum: 0.75, count: 13.0 };
+        let expected = HistogramSample { buckets: vec![(0.1, 12.0), (f64::INFINITY, 13.0)], sum: 0.75, count: 13.0 };
         assert_eq!(metrics.peer_round_trip, expected);
         assert_eq!(metrics.peer_sent_failures, Some(9.0));
         assert_eq!((metrics.has_leader, metrics.quota_bytes), (None, None));
@@ -204,7 +204,8 @@ etcd_network_peer_sent_failures_total{To="b"} 5
                 format!("# TYPE {name} untyped\n{name}{labels} {}\n", at + 1)
             })
             .collect();
-        let histogram = |at: f64| Histogram { buckets: vec![(f64::INFINITY, at)], sum: at + 1.0, count: at + 2.0 };
+        let histogram =
+            |at: f64| HistogramSample { buckets: vec![(f64::INFINITY, at)], sum: at + 1.0, count: at + 2.0 };
         let expected = EtcdMetrics {
             fsync: histogram(1.0),
             commit: histogram(4.0),

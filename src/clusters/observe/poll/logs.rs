@@ -12,7 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use defib_base::awake_time;
 use defib_base::clock::Clock;
 use defib_config::Cluster;
-use defib_engine::observation::{Facts, KernelLog, Logs, NodeName, ProbeKind, Seen, Why};
+use defib_engine::observation::{KernelLog, NodeName, ProbeData, ProbeKind, ProbeOutcome, ShippedLogs, UnknownCause};
 use defib_engine::time::UnixMs;
 use tokio::sync::Mutex;
 
@@ -46,12 +46,12 @@ impl Received {
     }
 
     /// `None`: no receiver works now.
-    fn look(&self, readers: &mut [KernelReader], now: UnixMs) -> io::Result<Option<Logs>> {
+    fn look(&self, readers: &mut [KernelReader], now: UnixMs) -> io::Result<Option<ShippedLogs>> {
         let Some(since_ms) = self.folder.received_since()? else { return Ok(None) };
-        let mut logs = Logs { listening_for: now.since(UnixMs(since_ms)), ..Logs::default() };
+        let mut logs = ShippedLogs { listening_for: now.since(UnixMs(since_ms)), ..ShippedLogs::default() };
         for ((node, log), reader) in self.nodes.iter().zip(readers) {
             let last_ms = log.last_ms()?.filter(|last_ms| *last_ms >= since_ms);
-            logs.silent_for.extend(last_ms.map(|last_ms| (node.clone(), now.since(UnixMs(last_ms)))));
+            logs.last_line_age.extend(last_ms.map(|last_ms| (node.clone(), now.since(UnixMs(last_ms)))));
             let said = reader.read(log, now)?;
             logs.kernel.extend((said != KernelLog::default()).then(|| (node.clone(), said)));
         }
@@ -60,15 +60,15 @@ impl Received {
 }
 
 /// Reads the folder on a thread that may wait for the disk.
-pub async fn poll(received: &Arc<Received>, _: ProbeKind, deadline: Duration) -> Seen {
-    let unknown = |why: String| Seen::Unknown(Why::OwnSide(why));
+pub async fn poll(received: &Arc<Received>, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+    let unknown = |why: String| ProbeOutcome::Unknown(UnknownCause::LocalError(why));
     let folder = received.folder.as_ref().display();
     let hangs = || unknown(format!("{folder}: the disk does not answer"));
     let Ok(mut readers) = Arc::clone(&received.readers).try_lock_owned() else { return hangs() };
     let (own, now) = (Arc::clone(received), Clock::start().now().wall);
     let look = tokio::task::spawn_blocking(move || own.look(&mut readers, now));
     match awake_time::timeout(deadline, look).await {
-        Ok(Ok(Ok(Some(logs)))) => Seen::Healthy(Facts::Logs(logs)),
+        Ok(Ok(Ok(Some(logs)))) => ProbeOutcome::Healthy(ProbeData::Logs(logs)),
         Ok(Ok(Ok(None))) => unknown("no daemon receives logs now".to_owned()),
         Ok(Ok(Err(error))) => unknown(format!("{folder}: {error}")),
         Ok(Err(error)) => unknown(error.to_string()),

@@ -7,21 +7,21 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
-use defib_engine::observation::{ProbeKind, Seen, Why};
+use defib_engine::observation::{ProbeKind, ProbeOutcome, UnknownCause};
 
 use crate::client::failure::dial;
 
 /// Dials `address`.
-pub async fn poll(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> Seen {
+pub async fn poll(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
     match dial(*address, AwakeInstant::now() + deadline).await {
-        Ok(_) => Seen::Unknown(Why::NoCredential),
+        Ok(_) => ProbeOutcome::Unknown(UnknownCause::NoCredential),
         Err(trouble) => trouble.into(),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use defib_engine::observation::Failure;
+    use defib_engine::observation::ProbeFailure;
 
     use super::*;
 
@@ -30,8 +30,8 @@ mod tests {
         let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let poll = || poll(&address, ProbeKind::Apiserver, Duration::from_secs(1));
-        assert_eq!(poll().await, Seen::Unknown(Why::NoCredential));
+        assert_eq!(poll().await, ProbeOutcome::Unknown(UnknownCause::NoCredential));
         drop(listener);
-        assert_eq!(poll().await, Seen::Unhealthy(Failure::Refused));
+        assert_eq!(poll().await, ProbeOutcome::Unhealthy(ProbeFailure::Refused));
     }
 }

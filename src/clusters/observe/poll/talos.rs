@@ -9,7 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::{
-    APISERVER, Ending, Facts, Failure, KernelLog, KubeletLog, ProbeKind, Seen, Stage, Why, apiserver_runs_alone,
+    APISERVER, ContainerExit, KernelLog, KubeletLog, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage,
+    UnknownCause, is_sole_apiserver_running,
 };
 
 use crate::client::Trouble;
@@ -36,7 +37,7 @@ const DEAD_MAX: usize = 3;
 pub const READ_WITHIN: Duration = Duration::from_secs(3);
 
 /// Asks one machine. `closely`: no part of an earlier answer will do.
-pub async fn poll(client: &Talos, kind: ProbeKind, closely: bool, deadline: Duration) -> Seen {
+pub async fn poll(client: &Talos, kind: ProbeKind, closely: bool, deadline: Duration) -> ProbeOutcome {
     if closely {
         client.ask_everything_anew();
     }
@@ -45,12 +46,12 @@ pub async fn poll(client: &Talos, kind: ProbeKind, closely: bool, deadline: Dura
     if answer.is_err() && kind == ProbeKind::TalosServices {
         client.ask_everything_anew();
     }
-    answer.map_or_else(Seen::from, Seen::Healthy)
+    answer.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }
 
-async fn answer(client: &Talos, kind: ProbeKind, deadline: Duration) -> Result<Facts, Trouble> {
+async fn answer(client: &Talos, kind: ProbeKind, deadline: Duration) -> Result<ProbeData, Trouble> {
     match kind {
-        ProbeKind::TalosContainers => client.containers(deadline).await.map(Facts::TalosContainers),
+        ProbeKind::TalosContainers => client.containers(deadline).await.map(ProbeData::TalosContainers),
         ProbeKind::TalosKubeletLog => {
             // Ages count from the moment when the request is sent.
             let sent = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
@@ -63,8 +64,8 @@ async fn answer(client: &Talos, kind: ProbeKind, deadline: Duration) -> Result<F
             // The kubelet's log is required. The others complete it if they can be read.
             let runtime = runtime.unwrap_or_default();
             let ended = ended.map(|(id, ending)| last_words::by_exit_code(ending, &id, &runtime));
-            let said = KubeletLog { ended, ..klog::read(&text?, sent_unix_ms) };
-            Ok(Facts::TalosKubeletLog(image_pull::complete(said, &runtime, sent_unix_ms)))
+            let said = KubeletLog { last_exit: ended, ..klog::read(&text?, sent_unix_ms) };
+            Ok(ProbeData::TalosKubeletLog(image_pull::complete(said, &runtime, sent_unix_ms)))
         }
         ProbeKind::TalosDmesg => {
             let sent = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis());
@@ -82,26 +83,32 @@ async fn answer(client: &Talos, kind: ProbeKind, deadline: Duration) -> Result<F
             let pods = if kills.name_cgroups() { client.containers(left).await? } else { Vec::new() };
             let sent_unix_ms = i64::try_from(sent).unwrap_or(i64::MAX);
             let (disk_errors, stalls) = (disks.finish(sent_unix_ms), stalls.finish(sent_unix_ms));
-            Ok(Facts::TalosDmesg(KernelLog { disk_errors, stalls, configured, ..kills.finish(&pods, sent_unix_ms) }))
+            Ok(ProbeData::TalosDmesg(KernelLog {
+                disk_errors,
+                stalls,
+                configured_at: configured,
+                ..kills.finish(&pods, sent_unix_ms)
+            }))
         }
-        ProbeKind::EtcdStatus => client.etcd_status(deadline).await.map(Facts::EtcdStatus).map_err(of_etcd),
+        ProbeKind::EtcdStatus => client.etcd_status(deadline).await.map(ProbeData::EtcdStatus).map_err(of_etcd),
         ProbeKind::EtcdReadLinearizable => {
             let sent = AwakeInstant::now();
             client.etcd_quorum(deadline).await.map_err(of_etcd)?;
-            Ok(Facts::EtcdRead { took: sent.elapsed() })
+            Ok(ProbeData::EtcdRead { latency: sent.elapsed() })
         }
-        ProbeKind::TalosStage => Ok(Facts::TalosStage(client.stage(deadline).await?)),
-        ProbeKind::TalosIdentity => Ok(Facts::TalosIdentity(client.identity(deadline).await?)),
-        ProbeKind::EtcdMembers => client.etcd_members(deadline).await.map(Facts::EtcdMembers).map_err(of_etcd),
-        ProbeKind::TalosMachine => client.machine(deadline).await.map(|facts| Facts::TalosMachine(Box::new(facts))),
-        _ => client.services(deadline).await.map(Facts::TalosServices),
+        ProbeKind::TalosStage => Ok(ProbeData::TalosStage(client.stage(deadline).await?)),
+        ProbeKind::TalosIdentity => Ok(ProbeData::TalosIdentity(client.identity(deadline).await?)),
+        ProbeKind::EtcdMembers => client.etcd_members(deadline).await.map(ProbeData::EtcdMembers).map_err(of_etcd),
+        ProbeKind::TalosMachine => client.machine(deadline).await.map(|facts| ProbeData::TalosMachine(Box::new(facts))),
+        _ => client.services(deadline).await.map(ProbeData::TalosServices),
     }
 }
 
 /// The last API server's container, and its last words. None if one runs alone, or if no dead one's log can be read.
-async fn ending(client: &Talos, now_unix_ms: i64, deadline: Duration) -> Option<(String, Ending)> {
+async fn ending(client: &Talos, now_unix_ms: i64, deadline: Duration) -> Option<(String, ContainerExit)> {
     let until = AwakeInstant::now() + deadline;
-    let containers = client.containers(deadline).await.ok().filter(|containers| !apiserver_runs_alone(containers))?;
+    let containers =
+        client.containers(deadline).await.ok().filter(|containers| !is_sole_apiserver_running(containers))?;
     let mut newest = None;
     for dead in containers.iter().filter(|container| container.name == APISERVER && !container.running).take(DEAD_MAX) {
         let left = until.saturating_duration_since(AwakeInstant::now());
@@ -110,7 +117,7 @@ async fn ending(client: &Talos, now_unix_ms: i64, deadline: Duration) -> Option<
         newest = newest
             .into_iter()
             .chain(ending.map(|ending| (dead.id.clone(), ending)))
-            .min_by_key(|(_, ending)| ending.ago);
+            .min_by_key(|(_, ending)| ending.age);
     }
     newest
 }
@@ -121,11 +128,13 @@ fn of_etcd(trouble: Trouble) -> Trouble {
         // If the machine does not answer, etcd does not either. A timeout of the answer may come from etcd as well as
         // from Talos.
         Trouble::Failed(
-            Failure::Status { .. } | Failure::Unreachable | Failure::Timeout(Stage::Connect | Stage::Response),
+            ProbeFailure::Status { .. }
+            | ProbeFailure::Unreachable
+            | ProbeFailure::Timeout(TimeoutStage::Connect | TimeoutStage::Response),
         )
         | Trouble::Unknown(_) => trouble,
         Trouble::Failed(failure) => {
-            Trouble::Unknown(Why::OwnSide(format!("asked through Talos, which failed: {failure}")))
+            Trouble::Unknown(UnknownCause::LocalError(format!("asked through Talos, which failed: {failure}")))
         }
     }
 }

@@ -5,7 +5,7 @@
 //! connections while it waits for the answer, as often as it probes the VIP anyway.
 
 use defib_base::awake_time::{AwakeInstant, sleep};
-use defib_engine::observation::{Facts, Failure, ProbeKind, Seen, Vip};
+use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, VipStatus};
 
 use crate::client::Trouble;
 use crate::client::endpoint::ControlPlaneEndpoint;
@@ -13,14 +13,14 @@ use crate::client::kubernetes::{Answer, Connection};
 use crate::observe::patience::Deadlines;
 
 /// Connects, asks `/readyz`, and closes. 200 and 500 are answers; every other status is a failure.
-pub async fn poll(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines) -> Seen {
+pub async fn poll(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines) -> ProbeOutcome {
     match ask(client, kind, deadlines).await {
-        Ok(facts) => Seen::Healthy(Facts::Vip(facts)),
+        Ok(facts) => ProbeOutcome::Healthy(ProbeData::Vip(facts)),
         Err(trouble) => trouble.into(),
     }
 }
 
-async fn ask(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines) -> Result<Vip, Trouble> {
+async fn ask(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines) -> Result<VipStatus, Trouble> {
     let until = AwakeInstant::now() + deadlines.whole;
     client.prepare(AwakeInstant::now() + deadlines.whole / 2).await;
     // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
@@ -32,7 +32,7 @@ async fn ask(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadline
     match &answer {
         Ok(_) if leads_elsewhere => client.confirm_load_balancer(),
         // The address has moved to another node meanwhile.
-        Err(Trouble::Failed(Failure::Reset)) if leads_elsewhere => {
+        Err(Trouble::Failed(ProbeFailure::Reset)) if leads_elsewhere => {
             (connection, asked) = (client.open(sign_by()).await?, AwakeInstant::now());
             answer = readyz(client, &mut connection, (kind, deadlines), until).await;
         }
@@ -43,7 +43,7 @@ async fn ask(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadline
     if !matches!(answer.status, 200 | 500) {
         return Err(answer.into_failure().into());
     }
-    Ok(Vip {
+    Ok(VipStatus {
         ready: answer.status == 200,
         certificate_sha256: connection.certificate.sha256.clone(),
         certificate_not_after: connection.certificate.not_after,
@@ -67,9 +67,14 @@ async fn readyz(
 }
 
 /// Checks, once an interval of this kind, whether the VIP still takes connections. Ends when it does not.
-async fn lost(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines, until: AwakeInstant) -> Failure {
+async fn lost(
+    client: &ControlPlaneEndpoint,
+    kind: ProbeKind,
+    deadlines: Deadlines,
+    until: AwakeInstant,
+) -> ProbeFailure {
     loop {
-        sleep(kind.every()).await;
+        sleep(kind.interval()).await;
         let by = AwakeInstant::now() + deadlines.sign;
         if by >= until {
             return std::future::pending().await;

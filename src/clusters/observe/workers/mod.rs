@@ -14,7 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use defib_base::awake_time;
-use defib_engine::observation::{Facts, Failure, Observation, ProbeKind, Seen, Why, WorkerMachine, WorkerVm};
+use defib_engine::observation::{
+    Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause, WorkerMachine, WorkerVm,
+};
 
 use self::roll::{Entry, Roll};
 use self::visit::Allowance;
@@ -76,11 +78,11 @@ struct Known {
     /// For each control plane and kind: whether its newest answer was bad, and when one last was.
     bad: BTreeMap<(usize, ProbeKind), (bool, Instant)>,
     /// How an API server last failed. It is the answer until a source has told of the workers.
-    failed: Option<Failure>,
+    failed: Option<ProbeFailure>,
     /// Where the search for a control plane begins.
     turn: usize,
     /// Why the last Node object in etcd could not be read.
-    unreadable: Option<Why>,
+    unreadable: Option<UnknownCause>,
 }
 
 impl Workers {
@@ -113,16 +115,16 @@ impl Workers {
     }
 
     /// Takes note of how a control plane is.
-    pub(super) fn see(&self, Observation { target, kind, seen, .. }: &Observation) {
+    pub(super) fn see(&self, Observation { target, kind, outcome: seen, .. }: &Observation) {
         let plane = self.planes.iter().position(|plane| Some(&plane.name) == target.node());
         let Some(plane) = plane.filter(|_| WELL_BY.contains(kind)) else { return };
         let is_bad = match seen {
-            Seen::Healthy(Facts::Apiserver(apiserver)) => !apiserver.ready,
-            Seen::Healthy(_) | Seen::Unknown(_) => false,
-            Seen::Unhealthy(_) => true,
+            ProbeOutcome::Healthy(ProbeData::Apiserver(apiserver)) => !apiserver.ready,
+            ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
+            ProbeOutcome::Unhealthy(_) => true,
         };
         let mut known = self.known();
-        if let (ProbeKind::Apiserver, Seen::Unhealthy(failure)) = (kind, seen) {
+        if let (ProbeKind::Apiserver, ProbeOutcome::Unhealthy(failure)) = (kind, seen) {
             known.failed = Some(failure.clone());
         }
         match known.bad.get_mut(&(plane, *kind)) {
@@ -142,7 +144,7 @@ impl Workers {
     }
 
     /// One round.
-    pub(super) async fn poll(&self, deadline: Duration) -> Seen {
+    pub(super) async fn poll(&self, deadline: Duration) -> ProbeOutcome {
         let (now, began) = (Instant::now(), awake_time::AwakeInstant::now());
         let members = self.planes.iter().filter_map(|plane| plane.member.as_ref());
         // The member that was watched longest has seen most leases move.
@@ -161,14 +163,18 @@ impl Workers {
         let known = self.known();
         // Without a Node object or the node list, a cordoned worker cannot be told from a lost worker.
         if let Some(why) = known.unreadable.clone().filter(|_| !known.roll.has_list) {
-            return Seen::Unknown(why);
+            return ProbeOutcome::Unknown(why);
         }
         let facts = known.roll.facts(now);
-        if facts.all.is_none() && known.is_list_too_large {
-            return Seen::Unhealthy(Failure::TooLarge);
+        if facts.total.is_none() && known.is_list_too_large {
+            return ProbeOutcome::Unhealthy(ProbeFailure::TooLarge);
         }
-        let never_told = facts.all.is_none() && known.listed.is_none();
-        known.failed.clone().filter(|_| never_told).map_or(Seen::Healthy(Facts::Workers(facts)), Seen::Unhealthy)
+        let never_told = facts.total.is_none() && known.listed.is_none();
+        known
+            .failed
+            .clone()
+            .filter(|_| never_told)
+            .map_or(ProbeOutcome::Healthy(ProbeData::Workers(facts)), ProbeOutcome::Unhealthy)
     }
 
     async fn list(&self, plane: &Plane, now: Instant, until: awake_time::AwakeInstant) {
@@ -185,11 +191,13 @@ impl Workers {
                 (known.listed, known.is_list_too_large) = (Some((now + LIST_EVERY, false)), false);
             }
             // An API server that starts refuses everybody for a second, so one refusal takes no role away.
-            Err(Trouble::Unknown(Why::Unauthorized(_))) if known.listed.take().is_none_or(|(_, refused)| refused) => {
+            Err(Trouble::Unknown(UnknownCause::Unauthorized(_)))
+                if known.listed.take().is_none_or(|(_, refused)| refused) =>
+            {
                 known.roll.hear_list(None, now);
                 known.listed = Some((now + REFUSED_FOR, true));
             }
-            Err(Trouble::Failed(Failure::TooLarge)) => {
+            Err(Trouble::Failed(ProbeFailure::TooLarge)) => {
                 known.roll.hear_list(None, now);
                 (known.listed, known.is_list_too_large) = (Some((now + REFUSED_FOR, true)), true);
             }
@@ -206,7 +214,7 @@ impl Workers {
         for Plane { name, .. } in &self.planes {
             match member.is_node_ready(name, until.saturating_duration_since(awake_time::AwakeInstant::now())).await {
                 Ok(is_ready) => conditions.extend(is_ready.map(|is_ready| (name.clone(), is_ready))),
-                Err(Trouble::Unknown(Why::Unreadable(_))) => break,
+                Err(Trouble::Unknown(UnknownCause::Unreadable(_))) => break,
                 Err(_) => return,
             }
         }
@@ -232,7 +240,7 @@ impl Workers {
             let described = member.node(name, left).await;
             match &described {
                 Ok(_) => self.known().unreadable = None,
-                Err(Trouble::Unknown(why @ Why::Unreadable(_))) => self.known().unreadable = Some(why.clone()),
+                Err(Trouble::Unknown(why @ UnknownCause::Unreadable(_))) => self.known().unreadable = Some(why.clone()),
                 Err(_) => {}
             }
             let Ok(described) = described else { return };

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use defib_engine::observation::{NodeLeases, Worker, WorkerMachine, WorkerVm, Workers};
+use defib_engine::observation::{NodeLeases, WorkerMachine, WorkerNode, WorkerPool, WorkerVm};
 
 use crate::client::nodes::{Listed, Node};
 
@@ -66,26 +66,26 @@ impl Entry {
 
     /// It is lost, or changed a short time ago.
     fn is_unsteady(&self, now: Instant) -> bool {
-        self.is_lost() || self.changes.back().is_some_and(|at| now.duration_since(*at) < Workers::STEADY_AFTER)
+        self.is_lost() || self.changes.back().is_some_and(|at| now.duration_since(*at) < WorkerPool::STABLE_AFTER)
     }
 
     pub(super) fn address(&self) -> Option<IpAddr> {
         self.node.as_ref()?.1.address
     }
 
-    fn told(&self, name: &str, now: Instant) -> Worker {
+    fn told(&self, name: &str, now: Instant) -> WorkerNode {
         let aged = |(at, machine): &(Instant, WorkerMachine)| {
             let (age, mut machine) = (now.duration_since(*at), machine.clone());
             machine.booted_ago = machine.booted_ago.saturating_add(age);
-            machine.oom_kills.iter_mut().for_each(|kill| kill.ago = kill.ago.saturating_add(age));
-            (age < Workers::STEADY_AFTER).then_some(machine)
+            machine.oom_kills.iter_mut().for_each(|kill| kill.age = kill.age.saturating_add(age));
+            (age < WorkerPool::STABLE_AFTER).then_some(machine)
         };
-        Worker {
+        WorkerNode {
             name: name.to_owned(),
             address: self.address().map(|address| address.to_string()),
             version: self.node.as_ref().and_then(|(_, node)| node.version.clone()),
             lost: self.is_lost(),
-            changes: self.changes.len() as u64,
+            transitions: self.changes.len() as u64,
             changed_ago: self.state.map_or(Duration::ZERO, |(_, since)| now.duration_since(since)),
             machine: self.machine.as_ref().and_then(aged),
             vm: self.vm.clone(),
@@ -105,16 +105,16 @@ impl Roll {
             return;
         };
         self.has_leases = true;
-        if NodeLeases::of(leases.iter().map(|(name, ago)| (*ago, name.as_str()))).most_stopped() {
+        if NodeLeases::from_renewal_ages(leases.iter().map(|(name, ago)| (*ago, name.as_str()))).most_stopped() {
             self.blind = Some(now);
         }
         // After an outage, kubelets need a moment.
-        let sees = self.blind.is_none_or(|at| now.duration_since(at) >= NodeLeases::STILL_AFTER);
+        let sees = self.blind.is_none_or(|at| now.duration_since(at) >= NodeLeases::STALE_AFTER);
         self.nodes.values_mut().for_each(|entry| entry.still_for = None);
         for (name, ago) in leases {
             let entry = self.nodes.entry(name).or_default();
             entry.still_for = Some(ago);
-            entry.stopped = ago >= NodeLeases::STILL_AFTER && (sees || entry.stopped);
+            entry.stopped = ago >= NodeLeases::STALE_AFTER && (sees || entry.stopped);
         }
     }
 
@@ -166,7 +166,7 @@ impl Roll {
                     entry.changes.push_back(now);
                 }
             }
-            entry.changes.retain(|at| now.duration_since(*at) < Workers::REMEMBERED_FOR);
+            entry.changes.retain(|at| now.duration_since(*at) < WorkerPool::HISTORY_WINDOW);
             entry.changes.drain(..entry.changes.len().saturating_sub(CHANGES_MAX));
         }
     }
@@ -198,7 +198,7 @@ impl Roll {
         let mut all: Vec<_> =
             self.workers().filter(|(_, entry)| entry.is_lost() || !entry.changes.is_empty()).collect();
         all.sort_by_key(|(_, entry)| (!entry.is_lost(), std::cmp::Reverse(entry.changes.len())));
-        all.truncate(Workers::TROUBLED_MAX);
+        all.truncate(WorkerPool::MAX_UNHEALTHY);
         all
     }
 
@@ -221,14 +221,14 @@ impl Roll {
         self.nodes.get_mut(name)
     }
 
-    pub(super) fn facts(&self, now: Instant) -> Workers {
+    pub(super) fn facts(&self, now: Instant) -> WorkerPool {
         let well = self.workers().filter(|(_, entry)| !entry.is_unsteady(now));
         let versions: BTreeSet<_> = well.filter_map(|(_, entry)| entry.node.as_ref()?.1.version.as_ref()).collect();
-        Workers {
-            all: (self.has_leases || self.has_list).then(|| self.workers().count() as u64),
+        WorkerPool {
+            total: (self.has_leases || self.has_list).then(|| self.workers().count() as u64),
             lost: self.workers().filter(|(_, entry)| entry.is_lost()).count() as u64,
-            troubled: self.troubled().into_iter().map(|(name, entry)| entry.told(name, now)).collect(),
-            well_versions: versions.into_iter().take(VERSIONS_MAX).cloned().collect(),
+            unhealthy: self.troubled().into_iter().map(|(name, entry)| entry.told(name, now)).collect(),
+            healthy_versions: versions.into_iter().take(VERSIONS_MAX).cloned().collect(),
             control_plane_ready: self.control_plane_ready(),
         }
     }
@@ -245,7 +245,7 @@ mod tests {
         until_s: u64,
         renews: impl Fn(&str, u64) -> Option<bool>,
         ready: impl Fn(&str, u64) -> Option<(bool, bool)>,
-    ) -> Workers {
+    ) -> WorkerPool {
         let (began, mut renewed) = (Instant::now(), BTreeMap::new());
         let mut roll = Roll::new(vec![("cp1".to_owned(), [192, 0, 2, 1].into())]);
         for at_s in (0..=until_s).step_by(10) {
@@ -263,8 +263,8 @@ mod tests {
         roll.facts(began + Duration::from_secs(until_s))
     }
 
-    fn rows(workers: &Workers) -> Vec<(&str, bool, u64)> {
-        workers.troubled.iter().map(|worker| (worker.name.as_str(), worker.lost, worker.changes)).collect()
+    fn rows(workers: &WorkerPool) -> Vec<(&str, bool, u64)> {
+        workers.unhealthy.iter().map(|worker| (worker.name.as_str(), worker.lost, worker.transitions)).collect()
     }
 
     #[test]
@@ -275,9 +275,9 @@ mod tests {
             |name: &str, at_s: u64| Some((renews(name, at_s.saturating_sub(50))? || renews(name, at_s)?, false));
         let wanted = [("w2", true, 1), ("w1", false, 4)];
         for told in [played(450, renews, |_, _| None), played(450, |_, _| None, ready), played(450, renews, ready)] {
-            assert_eq!((told.all, told.lost, rows(&told)), (Some(5), 1, wanted.to_vec()));
+            assert_eq!((told.total, told.lost, rows(&told)), (Some(5), 1, wanted.to_vec()));
         }
-        assert_eq!(played(60, |_, _| None, |_, _| None).all, None);
+        assert_eq!(played(60, |_, _| None, |_, _| None).total, None);
     }
 
     #[test]
@@ -301,13 +301,13 @@ mod tests {
         };
         for until_s in [120, 300] {
             let told = played(until_s, |_, _| None, ready);
-            assert_eq!((told.all, rows(&told)), (Some(4), vec![("w4", true, 0)]));
+            assert_eq!((told.total, rows(&told)), (Some(4), vec![("w4", true, 0)]));
         }
     }
 
     #[test]
     fn either_source_shows_a_control_plane_node_that_is_not_ready_even_if_it_is_cordoned() {
-        let is_ready = |workers: Workers| workers.control_plane_ready.get("cp1").copied();
+        let is_ready = |workers: WorkerPool| workers.control_plane_ready.get("cp1").copied();
         assert_eq!(is_ready(played(200, |name, at_s| Some(name != "cp1" || at_s < 100), |_, _| None)), Some(false));
         assert_eq!(is_ready(played(0, |_, _| None, |name, _| Some((name != "cp1", true)))), Some(false));
         assert_eq!(is_ready(played(200, |_, _| Some(true), |_, _| Some((true, false)))), Some(true));

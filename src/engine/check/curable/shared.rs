@@ -1,83 +1,92 @@
-//! Component of the guard *curable*: the same fault on several nodes within a minute, or on most nodes within five, is not
-//! a node's own.
+//! Component of the `curable` guard: a fault that begins on several nodes within a minute, or on most nodes within five, is
+//! not local to one node.
 //!
-//! Its cause is something that they share, such as their clients, a load balancer, a webhook or the network. A restart
-//! does not end it, and often makes it worse (kubernetes 65954, 99602). What such a fault leaves behind is still
-//! repaired: a back-off, and the last node on which the fault lasts. An operator's command passes this check.
+//! Its cause is something the nodes share, such as their clients, a load balancer, a webhook or the network. A restart
+//! does not fix it and often makes it worse (kubernetes 65954, 99602). The aftermath of such a fault is still repaired:
+//! a back-off, and the last node on which the fault persists. An operator's command bypasses this check.
 
 use std::time::Duration;
 
-use super::{CHECK, only_sooner, wants_the_pod};
+use super::{CHECK, only_speeds_up_apiserver, targets_apiserver_pod};
 use crate::action::Action;
-use crate::check::{Case, back_off_remaining};
+use crate::blocker::{Blocker, UnblockCondition};
+use crate::check::{CheckContext, back_off_remaining};
 use crate::diagnosis::apiserver::{hung, slow};
-use crate::hold::{Hold, Lift};
-use crate::observation::{Apiserver, Cause, Failure, NodeName, ProbeKind};
+use crate::observation::{ApiserverStatus, ExitCause, NodeName, ProbeFailure, ProbeKind};
 use crate::reason::reason;
 
-/// Faults that begin within this time have one cause.
-pub(crate) const TOGETHER: Duration = Duration::from_secs(60);
-/// An API server gives up within this time after its start.
-const A_LIFE: Duration = Duration::from_secs(60);
+/// Faults that begin within this window are assumed to share a cause.
+pub(crate) const CORRELATION_WINDOW: Duration = Duration::from_secs(60);
+/// A failing API server exits within this time of starting.
+const APISERVER_STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) fn the_fault_is_its_own(case: &Case<'_>) -> Result<(), Hold> {
+pub(super) fn check_fault_is_local(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
     let interrupts = |step: &Action| {
         step.takes_etcd_down() || matches!(step, Action::RestartService { .. } | Action::RestartContainer { .. })
     };
-    if case.person.is_some() || !case.playbook.steps.iter().any(interrupts) {
+    if ctx.operator.is_some() || !ctx.playbook.steps.iter().any(interrupts) {
         return Ok(());
     }
-    let skips_back_off = only_sooner(case)
-        && (case.playbook.require.iter().any(|wanted| wanted.check.name == back_off_remaining::CHECK.name)
-            || case.view.back_off(case.patient).is_some());
-    if !case.alike.is_empty() && !skips_back_off {
+    let skips_back_off = only_speeds_up_apiserver(ctx)
+        && (ctx
+            .playbook
+            .requirements
+            .iter()
+            .any(|requirement| requirement.check.name == back_off_remaining::CHECK.name)
+            || ctx.view.back_off(ctx.target_node).is_some());
+    if !ctx.similar_nodes.is_empty() && !skips_back_off {
         let reason = reason!(
             "the same began on {others} at about the same time, so the cause is not on {node}. Check what they share: load balancer, webhooks, network",
-            others = case.alike.join(", "),
-            node = case.patient
+            others = ctx.similar_nodes.join(", "),
+            node = ctx.target_node
         );
-        return CHECK.hold(reason, Lift::Patient);
+        return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
-    the_others_bear_their_load(case)?;
-    its_last_words_are_new(case)
+    check_peers_not_overloaded(ctx)?;
+    check_exit_message_not_repeated(ctx)
 }
 
-/// The clients of a restarted API server go to the others, and list everything anew.
-fn the_others_bear_their_load(case: &Case<'_>) -> Result<(), Hold> {
-    if case.playbook.when.finding.name != hung::RULE.name {
+/// The clients of a restarted API server move to the others and relist everything.
+fn check_peers_not_overloaded(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    if ctx.playbook.trigger.finding.name != hung::RULE.name {
         return Ok(());
     }
-    let view = &case.view;
-    let overloaded = |node: &NodeName| match view.look_node(node, ProbeKind::Apiserver).failure() {
-        Some(Failure::Status { code: 429, .. }) => Some(true),
+    let view = &ctx.view;
+    let overloaded = |node: &NodeName| match view.lookup_node(node, ProbeKind::Apiserver).failure() {
+        Some(ProbeFailure::Status { code: 429, .. }) => Some(true),
         _ => view
-            .get::<Apiserver>(node)
+            .get::<ApiserverStatus>(node)
             .ok()
             .filter(|server| server.ready)
-            .map(|server| server.took >= view.time(&slow::RAISED_FROM)),
+            .map(|server| server.latency >= view.threshold_duration(&slow::RAISED_FROM)),
     };
-    let mut others = view.nodes().iter().filter(|node| *node != case.patient).filter_map(overloaded).peekable();
+    let mut others = view.nodes().iter().filter(|node| *node != ctx.target_node).filter_map(overloaded).peekable();
     if others.peek().is_some() && others.all(|overloaded| overloaded) {
         let reason = reason!(
             "every API server that still answers is overloaded, and a restart would add to that. Slow down their clients first"
         );
-        return CHECK.hold(reason, Lift::Patient);
+        return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
     Ok(())
 }
 
-/// A timeout names no cause. But if it ends one life after the other while etcd serves, the cause is not over.
-fn its_last_words_are_new(case: &Case<'_>) -> Result<(), Hold> {
-    let (view, node) = (&case.view, case.patient);
-    let Some((ending, ago)) = view.ending(node).filter(|_| wants_the_pod(case)) else { return Ok(()) };
-    let had_etcd = view.world.hearing.of(node).serves_since.is_some_and(|since| view.now.since(since) > ago + A_LIFE);
-    if ending.cause == Cause::Unsaid && had_etcd && view.world.endings.repeats(node) {
+/// A timeout names no cause. But if it ends consecutive starts while etcd is serving, the cause persists.
+fn check_exit_message_not_repeated(ctx: &CheckContext<'_>) -> Result<(), Blocker> {
+    let (view, node) = (&ctx.view, ctx.target_node);
+    let Some((exit, ago)) = view.apiserver_exit(node).filter(|_| targets_apiserver_pod(ctx)) else { return Ok(()) };
+    let had_etcd = view
+        .store
+        .member_liveness
+        .get(node)
+        .serving_since
+        .is_some_and(|since| view.now.since(since) > ago + APISERVER_STARTUP_TIMEOUT);
+    if exit.cause == ExitCause::NoErrorLogged && had_etcd && view.store.apiserver_exits.is_repeated(node) {
         let reason = reason!(
             "the API server of {node} ends with the same words at each start, so the cause is not over: {said}",
             node,
-            said = ending.said
+            said = exit.log_line
         );
-        return CHECK.hold(reason, Lift::Patient);
+        return CHECK.block(reason, UnblockCondition::NodeStateChange);
     }
     Ok(())
 }

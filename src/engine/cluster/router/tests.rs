@@ -1,235 +1,243 @@
-//! The route over time, look by look: its order, how stable it is, and what an unknown state does.
+//! Tests the route over time: its order, its stability, and the effect of unknown states.
 
-use crate::ledger::Ledger;
-use crate::time::{Now, UnixMs};
+use crate::ledger::ActionLedger;
+use crate::time::{ClockReading, UnixMs};
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::observation::{Apiserver, Failure, Path, Vip};
+use crate::observation::{ApiserverStatus, ProbeFailure, ProbePath, VipStatus};
 use crate::settings::ClusterSettings;
-use crate::view::Elsewhere;
-use crate::world::World;
+use crate::store::ObservationStore;
+use crate::view::FleetContext;
 
 const CP1: &str = "cp1";
 const CP2: &str = "cp2";
 const CP3: &str = "cp3";
 
 /// A cluster of three nodes with a VIP, and its router.
-struct Play {
+struct RouterFixture {
     settings: ClusterSettings,
-    world: World,
-    router: Router,
-    /// The nodes that a finding speaks against.
+    store: ObservationStore,
+    router: RouteSelector,
+    /// The nodes with an open finding against them.
     lost: BTreeSet<NodeName>,
-    now: Tick,
+    now: MonotonicTime,
 }
 
-impl Play {
-    fn new(saved: Route) -> Play {
+impl RouterFixture {
+    fn new(saved: ApiRoute) -> RouterFixture {
         let nodes: Vec<NodeName> = [CP1, CP2, CP3].map(str::to_owned).into();
         let settings = ClusterSettings {
             nodes: nodes.clone(),
-            sources: BTreeSet::from([ProbeKind::Apiserver, ProbeKind::Vip]),
+            enabled_probes: BTreeSet::from([ProbeKind::Apiserver, ProbeKind::Vip]),
             ..ClusterSettings::default()
         };
-        Play {
+        RouterFixture {
             settings,
-            world: World::default(),
-            router: Router::restored(&saved, &nodes),
+            store: ObservationStore::default(),
+            router: RouteSelector::restored(&saved, &nodes),
             lost: BTreeSet::new(),
-            now: Tick(1_000_000),
+            now: MonotonicTime(1_000_000),
         }
     }
 
-    fn see(&mut self, target: Target, kind: ProbeKind, seen: Seen) {
+    fn observe(&mut self, target: ProbeTarget, kind: ProbeKind, outcome: ProbeOutcome) {
         let (sent, at) = (self.now, self.now);
-        self.world.fold(Observation { target, path: Path::Direct, kind, sent, at, seen });
+        self.store.observe(Observation {
+            target,
+            path: ProbePath::Direct,
+            kind,
+            sent_at: sent,
+            finished_at: at,
+            outcome,
+        });
     }
 
     fn node(&mut self, node: &str, ready: bool, took_ms: u64) {
         let took = Duration::from_millis(took_ms);
-        let facts = Facts::Apiserver(Apiserver { ready, live: true, took, ..Apiserver::default() });
-        let target = Target::Node("prod".to_owned(), node.to_owned());
-        self.see(target, ProbeKind::Apiserver, Seen::Healthy(facts));
+        let facts =
+            ProbeData::Apiserver(ApiserverStatus { ready, live: true, latency: took, ..ApiserverStatus::default() });
+        let target = ProbeTarget::Node("prod".to_owned(), node.to_owned());
+        self.observe(target, ProbeKind::Apiserver, ProbeOutcome::Healthy(facts));
     }
 
     fn vip(&mut self, ready: bool) {
-        let seen = if ready {
-            Seen::Healthy(Facts::Vip(Vip { ready, ..Vip::default() }))
+        let outcome = if ready {
+            ProbeOutcome::Healthy(ProbeData::Vip(VipStatus { ready, ..VipStatus::default() }))
         } else {
-            Seen::Unhealthy(Failure::Refused)
+            ProbeOutcome::Unhealthy(ProbeFailure::Refused)
         };
-        self.see(Target::Vip("prod".to_owned()), ProbeKind::Vip, seen);
+        self.observe(ProbeTarget::Vip("prod".to_owned()), ProbeKind::Vip, outcome);
     }
 
-    fn wait(&mut self, seconds: u64) {
+    fn advance(&mut self, seconds: u64) {
         self.now = self.now + Duration::from_secs(seconds);
     }
 
-    fn judge(&mut self, vip_lost: bool) -> (bool, String, Option<String>) {
-        let view = View {
+    fn update(&mut self, vip_lost: bool) -> (bool, String, Option<String>) {
+        let view = ClusterView {
             cluster: &"prod".to_owned(),
             settings: &self.settings,
-            world: &self.world,
-            ledger: &Ledger::open(Vec::new(), &[], Now::default()),
-            elsewhere: Elsewhere::default(),
+            store: &self.store,
+            ledger: &ActionLedger::open(Vec::new(), &[], ClockReading::default()),
+            fleet: FleetContext::default(),
             now: self.now,
             wall: UnixMs::default(),
-            seen_once: false,
-            ages: true,
-            hearsay: None,
+            one_shot: false,
+            enforce_freshness: true,
+            unverified_log: None,
         };
-        let told = self.router.judge(view, vip_lost, &self.lost);
-        (self.router.route().direct, self.router.route().ready.join(" "), told)
+        let message = self.router.update(view, vip_lost, &self.lost);
+        (self.router.route().direct, self.router.route().ready.join(" "), message)
     }
 
-    /// All API servers have been ready for long enough to be in the list, and the VIP works.
-    fn well(&mut self) {
+    /// Makes all API servers ready for long enough to be listed, and the VIP healthy.
+    fn make_healthy(&mut self) {
         for _ in 0..4 {
             for (node, took_ms) in [(CP1, 9), (CP2, 3), (CP3, 6)] {
                 self.node(node, true, took_ms);
             }
             self.vip(true);
-            self.judge(false);
-            self.wait(1);
+            self.update(false);
+            self.advance(1);
         }
     }
 }
 
-fn saved(direct: bool, ready: &[&str]) -> Route {
+fn saved_route(direct: bool, ready: &[&str]) -> ApiRoute {
     let ready = ready.iter().map(ToString::to_string).collect();
-    Route { direct, direct_since: direct.then_some(UnixMs(7)), ready, suspect: Vec::new() }
+    ApiRoute { direct, direct_since: direct.then_some(UnixMs(7)), ready, suspect: Vec::new() }
 }
 
 #[test]
 fn the_fastest_is_first_and_stays_first() {
-    let mut play = Play::new(Route::default());
+    let mut fixture = RouterFixture::new(ApiRoute::default());
     for (node, took_ms) in [(CP1, 9), (CP2, 3), (CP3, 6)] {
-        play.node(node, true, took_ms);
+        fixture.node(node, true, took_ms);
     }
-    assert_eq!(play.judge(false).1, "cp2 cp3 cp1");
-    play.node(CP1, true, 1);
-    assert_eq!(play.judge(false).1, "cp2 cp3 cp1", "a little faster is no reason to move everybody");
+    assert_eq!(fixture.update(false).1, "cp2 cp3 cp1");
+    fixture.node(CP1, true, 1);
+    assert_eq!(fixture.update(false).1, "cp2 cp3 cp1", "a little faster is no reason to move everybody");
 }
 
 #[test]
-fn who_stumbles_is_suspect_and_is_given_up_once_a_finding_says_so() {
-    let mut play = Play::new(Route::default());
-    play.well();
-    assert_eq!(play.judge(false).1, "cp2 cp3 cp1");
-    play.node(CP2, false, 3);
-    assert_eq!(play.judge(false), (false, "cp3 cp1".to_owned(), None));
-    assert_eq!(play.router.route().suspect, [CP2]);
-    play.node(CP2, true, 3);
-    assert_eq!(play.judge(false).1, "cp3 cp1 cp2", "a stumble costs the first place, no more");
-    play.node(CP2, false, 3);
-    play.lost.insert(CP2.to_owned());
-    play.judge(false);
-    assert_eq!(play.router.route().suspect, [""; 0]);
-    play.lost.clear();
-    play.node(CP2, true, 3);
-    assert_eq!(play.judge(false).1, "cp3 cp1", "it may be gone again in a second");
-    play.wait(2);
-    assert_eq!(play.judge(false).1, "cp3 cp1 cp2");
+fn failing_server_is_suspect_until_a_finding_drops_it() {
+    let mut fixture = RouterFixture::new(ApiRoute::default());
+    fixture.make_healthy();
+    assert_eq!(fixture.update(false).1, "cp2 cp3 cp1");
+    fixture.node(CP2, false, 3);
+    assert_eq!(fixture.update(false), (false, "cp3 cp1".to_owned(), None));
+    assert_eq!(fixture.router.route().suspect, [CP2]);
+    fixture.node(CP2, true, 3);
+    assert_eq!(fixture.update(false).1, "cp3 cp1 cp2", "a stumble costs the first place, no more");
+    fixture.node(CP2, false, 3);
+    fixture.lost.insert(CP2.to_owned());
+    fixture.update(false);
+    assert_eq!(fixture.router.route().suspect, [""; 0]);
+    fixture.lost.clear();
+    fixture.node(CP2, true, 3);
+    assert_eq!(fixture.update(false).1, "cp3 cp1", "it may be gone again in a second");
+    fixture.advance(2);
+    assert_eq!(fixture.update(false).1, "cp3 cp1 cp2");
 }
 
 #[test]
-fn the_only_one_is_back_at_once() {
-    let mut play = Play::new(Route::default());
-    play.node(CP1, false, 3);
-    assert_eq!(play.judge(true), (false, String::new(), None), "nobody to go to");
-    play.node(CP1, true, 3);
-    let (direct, ready, told) = play.judge(true);
+fn only_ready_server_rejoins_immediately() {
+    let mut fixture = RouterFixture::new(ApiRoute::default());
+    fixture.node(CP1, false, 3);
+    assert_eq!(fixture.update(true), (false, String::new(), None), "nobody to go to");
+    fixture.node(CP1, true, 3);
+    let (direct, ready, message) = fixture.update(true);
     assert_eq!((direct, ready.as_str()), (true, "cp1"));
-    assert_eq!(told.as_deref(), Some("direct to cp1: the VIP is lost"));
+    assert_eq!(message.as_deref(), Some("direct to cp1: the VIP is lost"));
 }
 
 #[test]
-fn who_is_much_slower_for_long_gives_way() {
-    let mut play = Play::new(saved(false, &[CP2, CP3]));
+fn persistently_slow_first_server_is_replaced() {
+    let mut fixture = RouterFixture::new(saved_route(false, &[CP2, CP3]));
     for _ in 0..10 {
-        play.node(CP2, true, 900);
-        play.node(CP3, true, 5);
-        assert_eq!(play.judge(false).1, "cp2 cp3");
-        play.wait(1);
+        fixture.node(CP2, true, 900);
+        fixture.node(CP3, true, 5);
+        assert_eq!(fixture.update(false).1, "cp2 cp3");
+        fixture.advance(1);
     }
-    play.node(CP2, true, 900);
-    play.node(CP3, true, 5);
-    assert_eq!(play.judge(false).1, "cp3 cp2");
+    fixture.node(CP2, true, 900);
+    fixture.node(CP3, true, 5);
+    assert_eq!(fixture.update(false).1, "cp3 cp2");
 }
 
 #[test]
-fn direct_moves_on_when_its_node_is_lost_and_reverts_when_the_address_has_been_well() {
-    let mut play = Play::new(Route::default());
-    play.well();
-    play.vip(false);
-    assert!(!play.judge(false).0, "one look is no finding");
-    assert_eq!(play.judge(true).2.as_deref(), Some("direct to cp2: the VIP is lost"));
-    assert_eq!(play.judge(true).2, None, "said once");
-    play.node(CP2, false, 3);
-    assert_eq!(play.judge(true).2.as_deref(), Some("direct to cp3"));
-    play.wait(5);
-    play.vip(true);
-    assert!(play.judge(true).0);
+fn direct_route_fails_over_and_ends_once_the_vip_is_healthy() {
+    let mut fixture = RouterFixture::new(ApiRoute::default());
+    fixture.make_healthy();
+    fixture.vip(false);
+    assert!(!fixture.update(false).0, "one look is no finding");
+    assert_eq!(fixture.update(true).2.as_deref(), Some("direct to cp2: the VIP is lost"));
+    assert_eq!(fixture.update(true).2, None, "said once");
+    fixture.node(CP2, false, 3);
+    assert_eq!(fixture.update(true).2.as_deref(), Some("direct to cp3"));
+    fixture.advance(5);
+    fixture.vip(true);
+    assert!(fixture.update(true).0);
     for _ in 0..14 {
-        play.wait(2);
-        play.vip(true);
-        assert!(play.judge(false).0, "well for less than 30 s");
+        fixture.advance(2);
+        fixture.vip(true);
+        assert!(fixture.update(false).0, "well for less than 30 s");
     }
-    play.vip(false);
-    assert!(play.judge(false).0, "a break counts from the beginning");
+    fixture.vip(false);
+    assert!(fixture.update(false).0, "a break counts from the beginning");
     for _ in 0..15 {
-        play.wait(2);
-        play.vip(true);
-        assert!(play.judge(false).0);
+        fixture.advance(2);
+        fixture.vip(true);
+        assert!(fixture.update(false).0);
     }
-    play.wait(2);
-    play.vip(true);
-    let (direct, _, told) = play.judge(false);
-    assert_eq!((direct, told.as_deref()), (false, Some("as configured again: the VIP is well")));
+    fixture.advance(2);
+    fixture.vip(true);
+    let (direct, _, message) = fixture.update(false);
+    assert_eq!((direct, message.as_deref()), (false, Some("as configured again: the VIP is well")));
 }
 
 #[test]
-fn what_is_unknown_changes_nothing() {
-    let mut play = Play::new(saved(true, &[CP3, CP1, "gone"]));
-    assert_eq!(play.judge(false), (true, "cp3 cp1".to_owned(), None), "before the first look");
-    play.wait(3_600);
-    assert_eq!(play.judge(false).1, "cp3 cp1");
-    play.node(CP1, true, 3);
-    assert_eq!(play.judge(false).1, "cp1 cp3", "known to be ready goes before not known");
-    play.see(
-        Target::Node("prod".to_owned(), CP1.to_owned()),
+fn unknown_state_keeps_the_route() {
+    let mut fixture = RouterFixture::new(saved_route(true, &[CP3, CP1, "gone"]));
+    assert_eq!(fixture.update(false), (true, "cp3 cp1".to_owned(), None), "before the first look");
+    fixture.advance(3_600);
+    assert_eq!(fixture.update(false).1, "cp3 cp1");
+    fixture.node(CP1, true, 3);
+    assert_eq!(fixture.update(false).1, "cp1 cp3", "known to be ready goes before not known");
+    fixture.observe(
+        ProbeTarget::Node("prod".to_owned(), CP1.to_owned()),
         ProbeKind::Apiserver,
-        Seen::Unknown(Why::Unauthorized("401".to_owned())),
+        ProbeOutcome::Unknown(UnknownCause::Unauthorized("401".to_owned())),
     );
-    play.node(CP3, false, 3);
-    assert_eq!(play.judge(false).1, "cp1");
+    fixture.node(CP3, false, 3);
+    assert_eq!(fixture.update(false).1, "cp1");
 }
 
 #[test]
-fn without_a_virtual_address_nothing_is_direct() {
-    let mut play = Play::new(saved(true, &[CP1]));
-    play.settings.sources.remove(&ProbeKind::Vip);
-    play.node(CP1, true, 3);
-    assert!(!play.judge(true).0);
+fn no_direct_route_without_a_vip() {
+    let mut fixture = RouterFixture::new(saved_route(true, &[CP1]));
+    fixture.settings.enabled_probes.remove(&ProbeKind::Vip);
+    fixture.node(CP1, true, 3);
+    assert!(!fixture.update(true).0);
 }
 
 #[test]
-fn since_when_it_is_direct_outlives_a_restart_and_ends_with_it() {
+fn direct_since_survives_a_restart_and_clears_with_the_route() {
     let nodes = [CP1, CP2].map(str::to_owned);
-    let since = |route: &Route| Router::restored(route, &nodes).route().direct_since;
-    assert_eq!(since(&saved(true, &[CP1])), Some(UnixMs(7)));
-    assert_eq!(since(&Route { direct: false, ..saved(true, &[CP1]) }), None);
-    let mut play = Play::new(Route::default());
-    play.well();
-    assert_eq!(play.router.route().direct_since, None);
-    play.vip(false);
-    play.judge(true);
-    assert_eq!(play.router.route().direct_since, Some(UnixMs::default()));
-    play.vip(true);
-    play.wait(1);
-    play.judge(false);
-    play.wait(31);
-    play.well();
-    assert_eq!((play.router.route().direct, play.router.route().direct_since), (false, None));
+    let since = |route: &ApiRoute| RouteSelector::restored(route, &nodes).route().direct_since;
+    assert_eq!(since(&saved_route(true, &[CP1])), Some(UnixMs(7)));
+    assert_eq!(since(&ApiRoute { direct: false, ..saved_route(true, &[CP1]) }), None);
+    let mut fixture = RouterFixture::new(ApiRoute::default());
+    fixture.make_healthy();
+    assert_eq!(fixture.router.route().direct_since, None);
+    fixture.vip(false);
+    fixture.update(true);
+    assert_eq!(fixture.router.route().direct_since, Some(UnixMs::default()));
+    fixture.vip(true);
+    fixture.advance(1);
+    fixture.update(false);
+    fixture.advance(31);
+    fixture.make_healthy();
+    assert_eq!((fixture.router.route().direct, fixture.router.route().direct_since), (false, None));
 }

@@ -1,52 +1,53 @@
-//! An API server that fails at an etcd which serves others. So the fault lies between the two, and not in etcd.
+//! An API server that cannot use an etcd that serves other clients. The fault lies between the two, not in etcd.
 //!
-//! If most API servers do, that is `no-apiserver-ready`.
+//! If most API servers are affected, that is `no-apiserver-ready`.
 
-use crate::diagnosis::without_talos::API_LOG;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::etcd_access::LASTS;
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::lapses::Lapse;
-use crate::latch::Timing;
+use crate::apiserver_failures::ApiserverFailure;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::without_talos::APISERVER_LOG;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::etcd_access::MIN_FAILURE_DURATION;
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::UnknownReason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-cannot-use-etcd",
-    meaning: "the API server has failed its check of etcd for 30 s, or did until it ended, while etcd on the same node serves defib",
+    description: "the API server has failed its check of etcd for 30 s, or did until it ended, while etcd on the same node serves defib",
     title: "the API server of {node} cannot use etcd, although etcd works",
-    next: &[
+    next_steps: &[
         "Check its client certificate for etcd, its `--etcd-servers`, and the firewall on etcd's client port.",
         "See its log. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         "Check its client certificate for etcd (`kubeadm certs check-expiration`), its `--etcd-servers`, and the firewall on etcd's client port.",
-        API_LOG,
+        APISERVER_LOG,
     ],
-    part: Component::Api,
-    ill: Ill::Silent,
-    class: Class::Degraded(Loss::Api),
+    component: Component::Apiserver,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
-    timing: Timing::ms(0, 1_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
+    timing: DebounceTiming::from_millis(0, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let fails = view.world.lapses.of(node).is_some_and(Lapse::failed_at_etcd);
-    match view.world.etcd_access.failed(node, view.now) {
-        Some(_) => Verdict::raised(format!("/readyz failed at etcd, while etcd on {node} served defib")).began(LASTS),
-        None if fails && !view.settings.sources.contains(&ProbeKind::EtcdReadLinearizable) => {
-            Verdict::Unknown(UnknownReason::NotAsked(ProbeKind::EtcdReadLinearizable))
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let failed_etcd_check = view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check);
+    match view.store.etcd_access.last_failure_age(node, view.now) {
+        Some(_) => RuleVerdict::raised(format!("/readyz failed at etcd, while etcd on {node} served defib"))
+            .with_onset_age(MIN_FAILURE_DURATION),
+        None if failed_etcd_check && !view.settings.enabled_probes.contains(&ProbeKind::EtcdReadLinearizable) => {
+            RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::EtcdReadLinearizable))
         }
         // Without a credential, defib has never seen which checks failed.
-        None if !view.settings.sources.contains(&ProbeKind::Apiserver) => {
-            Verdict::Unknown(UnknownReason::NotAsked(ProbeKind::Apiserver))
+        None if !view.settings.enabled_probes.contains(&ProbeKind::Apiserver) => {
+            RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::Apiserver))
         }
-        None => Verdict::Clear,
+        None => RuleVerdict::Clear,
     }
 }

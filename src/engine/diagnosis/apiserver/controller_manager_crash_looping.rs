@@ -1,65 +1,70 @@
-//! A controller manager that crashes again and again. Each start takes over the work, and leaves it undone.
+//! A crash-looping controller manager. Each start takes over the work and leaves it undone.
 //!
-//! defib counts the starts by the container's IDs, as kubernetes-mixin's `KubePodCrashLooping` did before Kubernetes
-//! reported a reason: `increase(…_restarts_total[10m])`. In the field, a scheduler and a controller manager were
-//! started 80 and 90 times, and looked healthy between two crashes. After two minutes without a crash, a controller
-//! manager counts as recovered.
+//! defib counts starts by container ID, as kubernetes-mixin's `KubePodCrashLooping` did before Kubernetes reported a
+//! reason: `increase(…_restarts_total[10m])`. In the field, a scheduler and a controller manager were started 80 and 90
+//! times and looked healthy between crashes. After two minutes without a crash, a controller manager counts as
+//! recovered.
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{CONTROLLER_MANAGER, Container, ProbeKind};
-use crate::time::Human;
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::observation::{CONTROLLER_MANAGER, PodContainer, ProbeKind};
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "controller-manager-crash-looping",
-    meaning: "kube-controller-manager on this node was started at least three times within ten minutes, and has not run for two minutes since. While it runs on another node, its work is done there",
+    description: "kube-controller-manager on this node was started at least three times within ten minutes, and has not run for two minutes since. While it runs on another node, its work is done there",
     title: "the controller manager of {node} crashes again and again",
-    next: &[
+    next_steps: &[
         "See why: `talosctl -n {address} logs -k kube-system/kube-controller-manager-{node}:kube-controller-manager`.",
     ],
-    without_talos: &[],
-    part: Component::Controllers,
-    ill: Ill::Dead,
-    class: Class::Degraded(Loss::Spare),
+    non_talos_steps: &[],
+    component: Component::Controllers,
+    failure_mode: FailureMode::Exited,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosContainers],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosContainers],
     timing: TIMING,
     thresholds: &[],
-    assess: |view, subject, was_open| loops(view, subject, was_open, CONTROLLER_MANAGER),
+    assess: |view, subject, was_open| assess_crash_loop(view, subject, was_open, CONTROLLER_MANAGER),
 };
 
-pub(super) const TIMING: Timing = Timing::ms(0, 5_000);
+pub(super) const TIMING: DebounceTiming = DebounceTiming::from_millis(0, 5_000);
 
-/// One start is a restart. Two may be a roll-out that was taken back.
-const STARTS: usize = 3;
-const WITHIN: Duration = Duration::from_secs(600);
-const STEADY: Duration = Duration::from_secs(120);
+/// One start is a restart. Two may be a rollout and its rollback.
+const MIN_STARTS: usize = 3;
+const START_WINDOW: Duration = Duration::from_secs(600);
+const STABLE_AFTER: Duration = Duration::from_secs(120);
 
-/// A static pod of this name is started again and again on a node.
-pub(super) fn loops(view: &View<'_>, subject: &Subject, was_open: bool, name: &str) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let containers = match view.get::<Vec<Container>>(node) {
+/// Raises if the static pod with this name is crash-looping on the node.
+pub(super) fn assess_crash_loop(
+    view: &ClusterView<'_>,
+    subject: &FindingSubject,
+    was_open: bool,
+    name: &str,
+) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let containers = match view.get::<Vec<PodContainer>>(node) {
         Ok(containers) => containers,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let starts = || view.world.windows.starts_since(node, name, view.now - WITHIN);
-    // At its longest back-off a loop has fewer starts than it needed to open.
-    let Some(last) = starts().next_back().filter(|_| was_open || starts().count() >= STARTS) else {
-        return Verdict::Clear;
+    let starts = || view.store.windows.starts_since(node, name, view.now - START_WINDOW);
+    // At its longest back-off, a loop has fewer starts than it needed to open.
+    let Some(last) = starts().next_back().filter(|_| was_open || starts().count() >= MIN_STARTS) else {
+        return RuleVerdict::Clear;
     };
-    let runs = containers.iter().any(|container| container.name == name && container.running);
-    if runs && view.now.since(last) >= STEADY {
-        return Verdict::Clear;
+    let is_running = containers.iter().any(|container| container.name == name && container.running);
+    if is_running && view.now.since(last) >= STABLE_AFTER {
+        return RuleVerdict::Clear;
     }
     let count = match starts().count() {
         1 => "1 start".to_owned(),
         many => format!("{many} starts"),
     };
-    let now = if runs { "runs" } else { "does not run" };
-    Verdict::raised(format!("{name}: {count} within {}, {now} now", Human(WITHIN)))
+    let state = if is_running { "runs" } else { "does not run" };
+    RuleVerdict::raised(format!("{name}: {count} within {}, {state} now", HumanDuration(START_WINDOW)))
 }

@@ -1,100 +1,104 @@
-//! No controller manager runs: the API servers store what clients ask for, and nothing comes of it.
+//! No controller manager is running: the API servers store changes, but nothing acts on them.
 //!
-//! Only one controller manager at a time does the work, so all of them must be gone for a minute. A lease expires after
-//! 15 s, and a controller manager that died with its API server returns with the next back-off. After
+//! Only one controller manager is active at a time, so all of them must be gone for a minute. A lease expires after 15
+//! s, and a controller manager that died with its API server returns after the next back-off. Modelled on
 //! kubernetes-mixin's `KubeControllerManagerDown`, which takes 15 minutes. If no machine lists such a container,
-//! running or dead, the cluster runs it elsewhere, and this rule reports nothing. The lease shows whether any
-//! controller manager works: where no Talos lists containers, and where one runs and does nothing.
+//! running or exited, the cluster runs it elsewhere and this rule reports nothing. The lease shows whether any
+//! controller manager works when Talos lists no containers, or when one runs but does nothing.
 
 use std::time::Duration;
 
+use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{END_BACK_OFF, KUBELET_LOG};
-use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{CONTROLLER_MANAGER, Container, Leaders, ProbeKind};
-use crate::time::Human;
-use crate::view::View;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{CONTROLLER_MANAGER, LeaderLeases, PodContainer, ProbeKind};
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "controller-manager-down",
-    meaning: "kube-controller-manager has run, or renewed its lease, on no node for a minute. Deployments do not roll out, failed pods are not replaced, and Services are not updated. Running pods continue",
+    description: "kube-controller-manager has run, or renewed its lease, on no node for a minute. Deployments do not roll out, failed pods are not replaced, and Services are not updated. Running pods continue",
     title: "no controller manager runs",
-    next: &["See why. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`."],
-    without_talos: &[
+    next_steps: &["See why. Find the ID: `talosctl -n {any} containers -k`. Then: `talosctl -n {any} logs -k ID`."],
+    non_talos_steps: &[
         "See where it ended, on each control-plane node, as root: `crictl ps -a --name '^kube-controller-manager$'`. See why: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-controller-manager$')`.",
         KUBELET_LOG,
         END_BACK_OFF,
     ],
-    part: Component::Controllers,
-    ill: Ill::Dead,
-    class: Class::Outage,
-    tags: &[Tag::Stops(Impact::NoControllers, "no controller manager runs"), Tag::ComesAndGoes],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::TalosContainers, ProbeKind::EtcdLeaders],
+    component: Component::Controllers,
+    failure_mode: FailureMode::Exited,
+    class: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::NoControllers, "no controller manager runs"), RuleTag::Intermittent],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::TalosContainers, ProbeKind::EtcdLeaders],
     timing: TIMING,
     thresholds: &[],
-    assess: |view, _: &Subject, was_open| nobody_runs(view, CONTROLLER_MANAGER, was_open),
+    assess: |view, _: &FindingSubject, was_open| assess_component_down(view, CONTROLLER_MANAGER, was_open),
 };
 
-pub(super) const TIMING: Timing = Timing::ms(60_000, 5_000);
+pub(super) const TIMING: DebounceTiming = DebounceTiming::from_millis(60_000, 5_000);
 
 /// A lease that was not renewed for this long has expired.
-const RUNS_OUT_AFTER: Duration = Duration::from_secs(15);
-/// A single look compares times that several machines wrote, and cannot see whether another one takes over.
-const RUNS_OUT_AT_ONE_LOOK: Duration = Duration::from_secs(60);
+const LEASE_DURATION: Duration = Duration::from_secs(15);
+/// A one-shot check compares timestamps from several machines and cannot see whether another instance takes over.
+const ONE_SHOT_LEASE_DURATION: Duration = Duration::from_secs(60);
 
-/// Kubernetes keeps the lease of a component that no longer uses one, such as a scheduler that was set to work alone.
-/// If defib did not see it stop, a lease as old as this proves nothing.
-const LEFT_AFTER: Duration = Duration::from_secs(24 * 3_600);
+/// Kubernetes keeps the lease of a component that no longer uses one, such as a scheduler without leader election. A
+/// lease this old proves nothing unless defib saw it stop.
+const ABANDONED_LEASE_AGE: Duration = Duration::from_secs(24 * 3_600);
 
-/// Judges by the lease; none if that proves nothing either.
-fn nobody_leads(view: &View<'_>, name: &str, was_open: bool) -> Option<Verdict> {
-    let mut told = view.nodes().iter().filter_map(|node| view.get::<Leaders>(node).ok()).peekable();
-    told.peek()?;
-    let runs_out = if view.seen_once { RUNS_OUT_AT_ONE_LOOK } else { RUNS_OUT_AFTER };
-    Some(match told.filter_map(|leaders| leaders.renewed_ago(name)).min() {
-        Some(ago) if ago >= LEFT_AFTER && !was_open => return None,
-        Some(ago) if ago >= runs_out => {
-            Verdict::raised(format!("{name} has not renewed its lease for {}: it works on no node", Human(ago)))
-        }
-        // Without a lease, the component runs elsewhere, or alone.
-        _ => Verdict::Clear,
+/// Evaluates by the lease. Returns `None` if the lease proves nothing.
+fn assess_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
+    let mut reports = view.nodes().iter().filter_map(|node| view.get::<LeaderLeases>(node).ok()).peekable();
+    reports.peek()?;
+    let lease_duration = if view.one_shot { ONE_SHOT_LEASE_DURATION } else { LEASE_DURATION };
+    Some(match reports.filter_map(|leaders| leaders.renewed_ago(name)).min() {
+        Some(ago) if ago >= ABANDONED_LEASE_AGE && !was_open => return None,
+        Some(ago) if ago >= lease_duration => RuleVerdict::raised(format!(
+            "{name} has not renewed its lease for {}: it works on no node",
+            HumanDuration(ago)
+        )),
+        // Without a lease, the component runs elsewhere or without leader election.
+        _ => RuleVerdict::Clear,
     })
 }
 
-/// A container runs. It may still renew no lease, although every API server has been ready for a lease's time.
-fn runs_in_vain(view: &View<'_>, name: &str, was_open: bool) -> Option<Verdict> {
-    let long = |node| view.world.windows.ready_since(node).is_some_and(|since| view.now.since(since) > RUNS_OUT_AFTER);
-    nobody_leads(view, name, was_open).filter(|_| view.nodes().iter().all(long))
+/// Evaluates a running container by its lease, once every API server has been ready for a lease duration.
+fn assess_running_without_lease(view: &ClusterView<'_>, name: &str, was_open: bool) -> Option<RuleVerdict> {
+    let is_ready_long_enough =
+        |node| view.store.windows.ready_since(node).is_some_and(|since| view.now.since(since) > LEASE_DURATION);
+    assess_lease(view, name, was_open).filter(|_| view.nodes().iter().all(is_ready_long_enough))
 }
 
-/// No machine runs a container of this name, though some list one.
-pub(super) fn nobody_runs(view: &View<'_>, name: &str, was_open: bool) -> Verdict {
-    let (mut dead, mut elsewhere, mut unknown) = (Vec::new(), false, None);
+/// Raises if no machine runs a container of this name although some list one.
+pub(super) fn assess_component_down(view: &ClusterView<'_>, name: &str, was_open: bool) -> RuleVerdict {
+    let (mut exited, mut elsewhere, mut unknown) = (Vec::new(), false, None);
     for node in view.nodes() {
-        let containers = match view.get::<Vec<Container>>(node) {
+        let containers = match view.get::<Vec<PodContainer>>(node) {
             Ok(containers) => containers,
-            Err(why) => {
-                unknown = unknown.or_else(|| Some(why.of(node)));
+            Err(reason) => {
+                unknown = unknown.or_else(|| Some(reason.on_node(node)));
                 continue;
             }
         };
-        let mut own = containers.iter().filter(|container| container.name == name);
-        match own.next() {
-            Some(first) if first.running || own.any(|container| container.running) => {
-                return runs_in_vain(view, name, was_open).unwrap_or(Verdict::Clear);
+        let mut matching = containers.iter().filter(|container| container.name == name);
+        match matching.next() {
+            Some(first) if first.running || matching.any(|container| container.running) => {
+                return assess_running_without_lease(view, name, was_open).unwrap_or(RuleVerdict::Clear);
             }
-            Some(_) => dead.push(node.as_str()),
+            Some(_) => exited.push(node.as_str()),
             None => elsewhere = true,
         }
     }
-    match (unknown, dead.is_empty()) {
+    match (unknown, exited.is_empty()) {
         // If the cluster runs it elsewhere, no control-plane node lists it, so the unknown nodes do not matter.
-        (Some(_), true) if elsewhere && !was_open => Verdict::Clear,
-        (Some(why), _) => nobody_leads(view, name, was_open).unwrap_or(Verdict::Unknown(why)),
-        (None, false) => Verdict::raised(format!("{name} runs on no node; it exited on {}", dead.join(", "))),
-        (None, true) if was_open => Verdict::raised(format!("{name} runs on no node, and no node lists it any more")),
-        (None, true) => Verdict::Clear,
+        (Some(_), true) if elsewhere && !was_open => RuleVerdict::Clear,
+        (Some(reason), _) => assess_lease(view, name, was_open).unwrap_or(RuleVerdict::Unknown(reason)),
+        (None, false) => RuleVerdict::raised(format!("{name} runs on no node; it exited on {}", exited.join(", "))),
+        (None, true) if was_open => {
+            RuleVerdict::raised(format!("{name} runs on no node, and no node lists it any more"))
+        }
+        (None, true) => RuleVerdict::Clear,
     }
 }

@@ -1,90 +1,92 @@
 //! An API server whose process is proven absent.
 
-use crate::diagnosis::machine::host_starved::lack;
-use crate::diagnosis::without_talos::{API_LOG, END_BACK_OFF};
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::lapses::Lapse;
-use crate::latch::Timing;
-use crate::observation::{Cause, Failure, Hindrance, NodeName, ProbeKind};
-use crate::view::View;
+use crate::apiserver_failures::ApiserverFailure;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::machine::host_starved::cpu_starvation;
+use crate::diagnosis::without_talos::{APISERVER_LOG, END_BACK_OFF};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ExitCause, NodeName, PodStartProblem, ProbeFailure, ProbeKind};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-down",
-    meaning: "the machine answers, but the API server's port is closed or its container does not run",
+    description: "the machine answers, but the API server's port is closed or its container does not run",
     title: "the API server of {node} does not run",
-    next: &[
+    next_steps: &[
         "See why it stopped. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} logs -k ID`.",
     ],
-    without_talos: &[
-        API_LOG,
+    non_talos_steps: &[
+        APISERVER_LOG,
         "If the log names no cause, check the services and the disk: `systemctl is-active kubelet containerd`, `df -h`. Then read `journalctl -u kubelet -u containerd -u k3s -n 100 --no-pager`.",
         END_BACK_OFF,
     ],
-    part: Component::Api,
-    ill: Ill::Dead,
-    class: Class::Degraded(Loss::Api),
+    component: Component::Apiserver,
+    failure_mode: FailureMode::Exited,
+    class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::Apiserver, ProbeKind::TalosContainers],
-    // An API server in a crash loop runs for moments. It counts as down until it has run for 3 s.
-    timing: Timing::ms(300, 3_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::Apiserver, ProbeKind::TalosContainers],
+    // A crash-looping API server runs briefly. It counts as down until it has run for 3 s.
+    timing: DebounceTiming::from_millis(300, 3_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let look = view.look_node(node, ProbeKind::Apiserver);
-    if look.lives() || look.listens() {
-        return Verdict::Clear;
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let lookup = view.lookup_node(node, ProbeKind::Apiserver);
+    if lookup.is_alive() || lookup.is_listening() {
+        return RuleVerdict::Clear;
     }
-    let runs = view.apiserver_container_runs(node);
-    let why = why_it_is_dead(view, node);
-    let verdict = match look.failure() {
-        Some(failure) if failure.proves_absent() => Verdict::raised(match runs {
-            Some(false) => format!("port closed, container not running{why}"),
-            _ => format!("port closed{}", failed_last(view, node)),
+    let is_running = view.is_apiserver_running(node);
+    let details = describe_exit_cause(view, node);
+    let verdict = match lookup.failure() {
+        Some(failure) if failure.proves_process_down() => RuleVerdict::raised(match is_running {
+            Some(false) => format!("port closed, container not running{details}"),
+            _ => format!("port closed{}", last_failed_checks(view, node)),
         }),
-        // A server has shown a certificate, so one runs.
-        Some(Failure::Tls { .. }) if was_open && runs.is_none() => Verdict::Clear,
-        Some(failure) if failure.proves_machine() && (runs == Some(false) || was_open && runs != Some(true)) => {
-            Verdict::raised(format!("container not running ({failure}){why}"))
+        // A server presented a certificate, so one is running.
+        Some(ProbeFailure::Tls { .. }) if was_open && is_running.is_none() => RuleVerdict::Clear,
+        Some(failure)
+            if failure.proves_machine_up() && (is_running == Some(false) || was_open && is_running != Some(true)) =>
+        {
+            RuleVerdict::raised(format!("container not running ({failure}){details}"))
         }
-        _ => Verdict::Unknown(look.why(ProbeKind::Apiserver)),
+        _ => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Apiserver)),
     };
-    verdict.own_reason(names_own_cause(view, node))
+    verdict.with_self_explained(reports_own_cause(view, node))
 }
 
-/// Whether the API server, or its kubelet, names a cause that lasts and that a lack of CPU time or memory cannot have.
+/// Whether the API server or its kubelet reports a persistent cause that a lack of CPU or memory cannot explain.
 #[must_use]
-pub(super) fn names_own_cause(view: &View<'_>, node: &NodeName) -> bool {
-    let trouble = view.pod_trouble(node).map(|(trouble, _)| trouble.what);
-    matches!(trouble, Some(Hindrance::Image | Hindrance::Admission))
-        || view.ending(node).is_some_and(|(ending, _)| ending.cause.lasts())
-        // An API server that gets almost no CPU time is stuck at its checks, too.
-        || view.world.lapses.of(node).is_some_and(|lapse| lapse.stuck_at().is_some())
-            && !lack(view, node).is_ok_and(|lack| lack.is_grave(view))
+pub(super) fn reports_own_cause(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let problem = view.pod_error(node).map(|(problem, _)| problem.kind);
+    matches!(problem, Some(PodStartProblem::Image | PodStartProblem::Admission))
+        || view.apiserver_exit(node).is_some_and(|(exit, _)| exit.cause.is_persistent())
+        // A CPU-starved API server is also stuck at its checks.
+        || view.store.apiserver_failures.get(node).is_some_and(|failure| failure.stuck_checks().is_some())
+            && !cpu_starvation(view, node).is_ok_and(|starvation| starvation.is_severe(view))
 }
 
-/// The checks at which it was stuck before it ended; empty if there were none.
-fn failed_last(view: &View<'_>, node: &NodeName) -> String {
-    let checks = view.world.lapses.of(node).and_then(Lapse::stuck_at);
+/// Describes the `/readyz` checks that were failing before the exit. Empty if there were none.
+fn last_failed_checks(view: &ClusterView<'_>, node: &NodeName) -> String {
+    let checks = view.store.apiserver_failures.get(node).and_then(ApiserverFailure::stuck_checks);
     checks.map_or_else(String::new, |checks| format!("; until it ended, /readyz failed: {checks}"))
 }
 
-/// Why a container that should run does not, as its kubelet or its own last lines report; empty if neither does.
-pub(super) fn why_it_is_dead(view: &View<'_>, node: &NodeName) -> String {
-    if let Some((trouble, _)) = view.pod_trouble(node) {
-        return format!(": the kubelet {} ({})", trouble.what.words(), trouble.said);
+/// Describes why the container is not running, from the kubelet or its own last log lines. Empty if neither says.
+pub(super) fn describe_exit_cause(view: &ClusterView<'_>, node: &NodeName) -> String {
+    if let Some((problem, _)) = view.pod_error(node) {
+        return format!(": the kubelet {} ({})", problem.kind.description(), problem.message);
     }
-    let said = match view.ending(node) {
-        Some((ending, _)) if ending.cause != Cause::Unsaid => {
-            let said = if ending.said.is_empty() { String::new() } else { format!(" ({})", ending.said) };
-            format!(": it {}{said}", ending.cause.words())
+    let cause = match view.apiserver_exit(node) {
+        Some((exit, _)) if exit.cause != ExitCause::NoErrorLogged => {
+            let message = if exit.log_line.is_empty() { String::new() } else { format!(" ({})", exit.log_line) };
+            format!(": it {}{message}", exit.cause.description())
         }
-        Some((ending, _)) if !ending.said.is_empty() => format!(": it gave up ({})", ending.said),
+        Some((exit, _)) if !exit.log_line.is_empty() => format!(": it gave up ({})", exit.log_line),
         _ => String::new(),
     };
-    said + &failed_last(view, node)
+    cause + &last_failed_checks(view, node)
 }

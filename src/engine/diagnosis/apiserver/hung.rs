@@ -1,53 +1,53 @@
-//! An API server that runs but does not answer, not even `/livez?exclude=etcd`.
+//! An API server that is running but does not respond, not even to `/livez?exclude=etcd`.
 //!
-//! That request leaves etcd out, so an etcd that hangs is not the cause: such a server is `apiserver-not-ready`. After
+//! That request excludes etcd, so a hung etcd is not the cause; that case is `apiserver-not-ready`. Modelled on
 //! kubernetes-mixin's `KubeAPIDown`, which takes 15 minutes.
 
 use std::time::Duration;
 
-use crate::diagnosis::without_talos::API_LOG;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::without_talos::APISERVER_LOG;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-hung",
-    meaning: "the API server accepts connections, but `/livez?exclude=etcd` times out",
+    description: "the API server accepts connections, but `/livez?exclude=etcd` times out",
     title: "the API server of {node} does not answer",
-    next: &[
+    next_steps: &[
         "See its log: `talosctl -n {address} logs -k kube-system/kube-apiserver-{node}:kube-apiserver`.",
         "Restart its container. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
     ],
-    without_talos: &[
-        API_LOG,
+    non_talos_steps: &[
+        APISERVER_LOG,
         "Restart its container: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-apiserver$')`.",
     ],
-    part: Component::Api,
-    ill: Ill::Silent,
-    class: Class::Degraded(Loss::Api),
+    component: Component::Apiserver,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::Apiserver],
-    // By then defib has asked twice, because the first missing answer begins a burst.
-    timing: Timing::ms(1_000, 1_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::Apiserver],
+    // By then defib has probed twice, because the first timeout starts a burst.
+    timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-/// A healthy server answers long before the deadline, so a hang is at least this old when defib sees it.
-const OVERDUE_FOR: Duration = Duration::from_secs(2);
+/// A healthy server responds long before the deadline, so a hang is at least this old when it is detected.
+const MIN_HANG_AGE: Duration = Duration::from_secs(2);
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let look = view.look_node(node, ProbeKind::Apiserver);
-    match look.failure() {
-        Some(failure) if failure.is_silence() => {
-            Verdict::raised(format!("connects, but does not answer: {failure}")).began(OVERDUE_FOR)
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let lookup = view.lookup_node(node, ProbeKind::Apiserver);
+    match lookup.failure() {
+        Some(failure) if failure.is_unresponsive() => {
+            RuleVerdict::raised(format!("connects, but does not answer: {failure}")).with_onset_age(MIN_HANG_AGE)
         }
-        Some(failure) if failure.proves_machine() => Verdict::Clear,
-        None if look.lives() => Verdict::Clear,
-        _ => Verdict::Unknown(view.why(node, ProbeKind::Apiserver)),
+        Some(failure) if failure.proves_machine_up() => RuleVerdict::Clear,
+        None if lookup.is_alive() => RuleVerdict::Clear,
+        _ => RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::Apiserver)),
     }
 }

@@ -1,4 +1,4 @@
-//! Conditions of the API servers.
+//! Rules for the API servers.
 
 pub(super) mod cannot_use_etcd;
 pub(super) mod certificate_expired;

@@ -7,120 +7,122 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Apiserver, NodeLeases, NodeName, ProbeKind};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ApiserverStatus, NodeLeases, NodeName, ProbeKind};
 use crate::reason::{UnknownReason, reason};
-use crate::time::Human;
-use crate::view::View;
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "node-leases-stopped",
-    meaning: "an API server is ready, but two thirds of the nodes stopped renewing their lease at the same time, at least 45 s ago. Kubernetes marks these nodes NotReady and removes their pods from Services",
+    description: "an API server is ready, but two thirds of the nodes stopped renewing their lease at the same time, at least 45 s ago. Kubernetes marks these nodes NotReady and removes their pods from Services",
     title: "most nodes can no longer report to the API servers",
-    next: &[
+    next_steps: &[
         "See why on one of these nodes: `talosctl -n {any} logs kubelet`.",
         "Look for expired kubelet certificates, a wrong API address, or a webhook that refuses writes.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         "See why on one of these nodes: `journalctl -u kubelet -n 100 --no-pager`.",
         "See whether its certificate has expired: `openssl x509 -noout -enddate -in /var/lib/kubelet/pki/kubelet-client-current.pem`.",
         "Look for a wrong API address, or a webhook that refuses writes, too.",
     ],
-    part: Component::Leases,
-    ill: Ill::Away,
-    class: Class::Outage,
-    tags: &[Tag::Stops(Impact::NodesNotReady, "kubelets cannot write to the API servers")],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver],
+    component: Component::Leases,
+    failure_mode: FailureMode::Unavailable,
+    class: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::NodesNotReady, "kubelets cannot write to the API servers")],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdNodeLeases, ProbeKind::Apiserver],
     // The leases that defib reads have already stopped for 45 s.
-    timing: Timing::ms(0, 1_000),
+    timing: DebounceTiming::from_millis(0, 1_000),
     thresholds: &[],
     assess,
 };
 
-/// Within this time, a kubelet that finds an API server again has renewed its lease.
-const READY_FOR: Duration = Duration::from_secs(45);
+/// A kubelet that reaches an API server again renews its lease within this time.
+const LEASE_RECOVERY_TIME: Duration = Duration::from_secs(45);
 
 /// A kubelet renews its lease every 10 s, so on average it last did this long before its fault.
-const RENEWED_BEFORE: Duration = Duration::from_secs(5);
+const MEAN_LEASE_AGE: Duration = Duration::from_secs(5);
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    if settling(view).is_some() {
-        return Verdict::Unknown(reason!("an API server is ready again, and kubelets need a moment").into());
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    if remaining_grace_period(view).is_some() {
+        return RuleVerdict::Unknown(reason!("an API server is ready again, and kubelets need a moment").into());
     }
-    match stopped(view) {
-        Ok(None) => Verdict::Clear,
-        Ok(Some(leases)) => raised(leases),
-        Err(why) => Verdict::Unknown(why),
+    match stopped_leases(view) {
+        Ok(None) => RuleVerdict::Clear,
+        Ok(Some(leases)) => raise_stopped(leases),
+        Err(reason) => RuleVerdict::Unknown(reason),
     }
 }
 
-/// These leases have stopped.
-fn raised(leases: &NodeLeases) -> Verdict {
-    let NodeLeases { stopped, moved, still_for, names } = leases;
-    let (time, more) = (Human(*still_for), if *stopped > names.len() as u64 { ", …" } else { "" });
+/// Builds the verdict for these stopped leases.
+fn raise_stopped(leases: &NodeLeases) -> RuleVerdict {
+    let NodeLeases { stopped, active: moved, stopped_for: still_for, names } = leases;
+    let (time, ellipsis) = (HumanDuration(*still_for), if *stopped > names.len() as u64 { ", …" } else { "" });
     let text =
-        format!("{stopped} of {moved} nodes have not renewed their lease for {time} ({}{more})", names.join(", "));
-    Verdict::raised(text).began(still_for.saturating_sub(RENEWED_BEFORE))
+        format!("{stopped} of {moved} nodes have not renewed their lease for {time} ({}{ellipsis})", names.join(", "));
+    RuleVerdict::raised(text).with_onset_age(still_for.saturating_sub(MEAN_LEASE_AGE))
 }
 
-/// How much longer kubelets need to renew their leases: most have stopped, and an API server became ready a moment ago.
-/// It may also have been ready all the time, while defib was cut off.
-pub(crate) fn settling(view: &View<'_>) -> Option<Duration> {
+/// Returns how much longer the kubelets get to renew their leases, if most have stopped and an API server just became
+/// ready. It may also have been ready all along while defib was cut off.
+pub(crate) fn remaining_grace_period(view: &ClusterView<'_>) -> Option<Duration> {
     let since = |node: &NodeName| {
-        let ready = view.apiserver_ready(node);
-        view.world.windows.ready_since(node).filter(|_| ready)
+        let ready = view.is_apiserver_ready(node);
+        view.store.windows.ready_since(node).filter(|_| ready)
     };
     let ready_for = view.nodes().iter().filter_map(since).map(|since| view.now.since(since)).max()?;
-    let left = READY_FOR.checked_sub(ready_for).filter(|left| !left.is_zero())?;
-    longest_watched(view).ok().flatten().filter(|leases| unexplained(view, leases)).map(|_| left)
+    let remaining = LEASE_RECOVERY_TIME.checked_sub(ready_for).filter(|remaining| !remaining.is_zero())?;
+    best_lease_report(view).ok().flatten().filter(|leases| is_unexplained(view, leases)).map(|_| remaining)
 }
 
-/// The leases, if most of them stopped together while an API server is ready.
+/// Returns the leases if most of them stopped together while an API server is ready.
 ///
 /// # Errors
-/// Why that is unknown.
-pub(crate) fn stopped<'a>(view: &View<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
-    // If the API servers were away a moment ago, the kubelets have not caught up yet.
-    let ready = |node: &NodeName| match view.world.windows.ready_since(node) {
-        Some(since) => view.get::<Apiserver>(node).is_ok() && view.now.since(since) >= READY_FOR,
+/// Returns the reason if that is unknown.
+pub(crate) fn stopped_leases<'a>(view: &ClusterView<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
+    // If the API servers were down a moment ago, the kubelets have not caught up yet.
+    let ready = |node: &NodeName| match view.store.windows.ready_since(node) {
+        Some(since) => view.get::<ApiserverStatus>(node).is_ok() && view.now.since(since) >= LEASE_RECOVERY_TIME,
         None => false,
     };
     if !view.nodes().iter().any(ready) {
-        // Some API servers have just become ready: kubelets get their time, and so does a single look.
-        if view.nodes().iter().any(|node| view.apiserver_ready(node)) {
+        // Some API servers just became ready. Give the kubelets time, also in a one-shot check.
+        if view.nodes().iter().any(|node| view.is_apiserver_ready(node)) {
             return Ok(None);
         }
-        let unknown = |node: &NodeName| view.look_node(node, ProbeKind::Apiserver).unknown(ProbeKind::Apiserver);
+        let unknown =
+            |node: &NodeName| view.lookup_node(node, ProbeKind::Apiserver).unknown_reason(ProbeKind::Apiserver);
         return view.nodes().iter().find_map(unknown).map_or(Ok(None), Err);
     }
-    Ok(longest_watched(view)?.filter(|leases| unexplained(view, leases)))
+    Ok(best_lease_report(view)?.filter(|leases| is_unexplained(view, leases)))
 }
 
-/// Most leases have stopped, and not because their kubelets ask a broken API server: the one behind the VIP, or on a
-/// control plane its own.
-fn unexplained(view: &View<'_>, leases: &NodeLeases) -> bool {
-    let (windows, lately) = (&view.world.windows, |at| view.now.since(at) < READY_FOR);
-    let lacks_own = |node: &&NodeName| view.nodes().contains(node) && windows.ready_since(node).is_none_or(lately);
+/// Whether most leases have stopped, and not because their kubelets use a broken API server: the one behind the VIP, or
+/// the local one on a control-plane node.
+fn is_unexplained(view: &ClusterView<'_>, leases: &NodeLeases) -> bool {
+    let (windows, is_recent) = (&view.store.windows, |at| view.now.since(at) < LEASE_RECOVERY_TIME);
+    let lacks_local_apiserver =
+        |node: &&NodeName| view.nodes().contains(node) && windows.ready_since(node).is_none_or(is_recent);
     leases.most_stopped()
-        && !windows.vip_misled.is_some_and(lately)
-        && (leases.names.iter().filter(lacks_own).count() as u64) < leases.stopped
+        && !windows.vip_misrouted_at.is_some_and(is_recent)
+        && (leases.names.iter().filter(lacks_local_apiserver).count() as u64) < leases.stopped
 }
 
-/// defib asks each member by itself. The one that was watched longest has seen most leases move.
-pub(crate) fn longest_watched<'a>(view: &View<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
-    let mut why = None;
-    let mut told = |node: &NodeName| match view.get::<NodeLeases>(node) {
+/// Each member is probed separately. Returns the report that has seen the most leases renewed.
+pub(crate) fn best_lease_report<'a>(view: &ClusterView<'a>) -> Result<Option<&'a NodeLeases>, UnknownReason> {
+    let mut first_error = None;
+    let mut leases_of = |node: &NodeName| match view.get::<NodeLeases>(node) {
         Ok(leases) => Some(leases),
         Err(unknown) => {
-            why.get_or_insert(unknown);
+            first_error.get_or_insert(unknown);
             None
         }
     };
-    match view.nodes().iter().filter_map(&mut told).max_by_key(|leases| leases.moved) {
+    match view.nodes().iter().filter_map(&mut leases_of).max_by_key(|leases| leases.active) {
         Some(leases) => Ok(Some(leases)),
-        None => why.map_or(Ok(None), Err),
+        None => first_error.map_or(Ok(None), Err),
     }
 }

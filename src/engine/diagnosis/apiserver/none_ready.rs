@@ -1,81 +1,82 @@
 //! No API server is ready although etcd works: the connection between them is broken for all.
 //!
-//! The API servers share one CA for their etcd client certificates, and often one firewall. So a fault there stops all
-//! of them, and is one outage of the cluster. While an API server runs, it names etcd among its failing checks. After
-//! it has crashed for that reason, defib remembers its last report. After quorum returns, API servers are not ready
-//! either, because their kubelets wait. Those did not fail while etcd served, so they do not count here.
+//! The API servers share one CA for their etcd client certificates, and often one firewall, so a fault there stops all
+//! of them and is one cluster outage. A running API server lists etcd among its failing checks. After it has crashed
+//! for that reason, defib remembers its last report. API servers are also not ready after quorum returns, because their
+//! kubelets are in back-off. Those did not fail while etcd was serving, so they do not count here.
 
-use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
-use crate::etcd_access::fails_at_etcd;
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Apiserver, Failure, NodeName, ProbeKind};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::etcd_access::has_failing_etcd_check;
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
 use crate::reason::UnknownReason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "no-apiserver-ready",
-    meaning: "etcd has quorum and answers defib, but no API server is ready, and most of them report that etcd fails. Their client certificate for etcd, or the network to port 2379, is broken",
+    description: "etcd has quorum and answers defib, but no API server is ready, and most of them report that etcd fails. Their client certificate for etcd, or the network to port 2379, is broken",
     title: "the API servers cannot use etcd, although etcd works",
-    next: &[
+    next_steps: &[
         "Check the API servers' client certificate for etcd, and the firewall on etcd's client port.",
         "See which of their checks fail: `kubectl -s https://{any}:{port} get --raw '/readyz?verbose'`.",
     ],
-    without_talos: &[],
-    part: Component::Access,
-    ill: Ill::Silent,
-    class: Class::Outage,
-    tags: &[Tag::Stops(Impact::NoApiServer, "none can use etcd, although etcd has quorum")],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
-    // As `apiserver-not-ready`, so that both open together and make one incident.
-    timing: Timing::ms(4_000, 1_000),
+    non_talos_steps: &[],
+    component: Component::EtcdAccess,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::NoApiServer, "none can use etcd, although etcd has quorum")],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Apiserver, ProbeKind::EtcdReadLinearizable],
+    // Same as `apiserver-not-ready`, so that both open together and form one incident.
+    timing: DebounceTiming::from_millis(4_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    let (nodes, mut shut_out, mut unknown) = (view.nodes(), Vec::new(), Vec::new());
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    let (nodes, mut without_etcd, mut unknown) = (view.nodes(), Vec::new(), Vec::new());
     for node in nodes {
-        match state(view, node) {
-            State::Ready => return Verdict::Clear,
-            State::ShutOut => shut_out.push(node.as_str()),
-            State::Unknown(why) => unknown.push(why.of(node)),
-            State::Otherwise => {}
+        match apiserver_state(view, node) {
+            ApiserverState::Ready => return RuleVerdict::Clear,
+            ApiserverState::CannotUseEtcd => without_etcd.push(node.as_str()),
+            ApiserverState::Unknown(reason) => unknown.push(reason.on_node(node)),
+            ApiserverState::OtherFailure => {}
         }
     }
-    let most = |count: usize| count * 2 > nodes.len();
+    let is_majority = |count: usize| count * 2 > nodes.len();
     match unknown.pop() {
-        Some(why) if most(shut_out.len() + unknown.len() + 1) => Verdict::Unknown(why),
-        None if most(shut_out.len()) => {
-            Verdict::raised(format!("etcd answers defib, but not the API servers on {}", shut_out.join(", ")))
+        Some(reason) if is_majority(without_etcd.len() + unknown.len() + 1) => RuleVerdict::Unknown(reason),
+        None if is_majority(without_etcd.len()) => {
+            RuleVerdict::raised(format!("etcd answers defib, but not the API servers on {}", without_etcd.join(", ")))
         }
-        _ => Verdict::Clear,
+        _ => RuleVerdict::Clear,
     }
 }
 
-/// The state of one API server.
-enum State {
+enum ApiserverState {
     Ready,
-    /// It cannot use etcd while its own node's member serves defib, or it could not until it crashed.
-    ShutOut,
-    /// It is not ready for another reason, or etcd does not serve.
-    Otherwise,
+    /// Cannot use etcd while the local member serves defib, or could not until it crashed.
+    CannotUseEtcd,
+    /// Not ready for another reason, or etcd is not serving.
+    OtherFailure,
     Unknown(UnknownReason),
 }
 
-fn state(view: &View<'_>, node: &NodeName) -> State {
-    let hidden = |kind| {
-        let look = view.look_node(node, kind);
-        let tells_nothing = look.failure().map_or(look.facts().is_none(), Failure::is_unreadable);
-        tells_nothing.then(|| State::Unknown(look.why(kind)))
+fn apiserver_state(view: &ClusterView<'_>, node: &NodeName) -> ApiserverState {
+    let unknown_state = |kind| {
+        let lookup = view.lookup_node(node, kind);
+        let is_inconclusive = lookup.failure().map_or(lookup.facts().is_none(), ProbeFailure::is_inconclusive);
+        is_inconclusive.then(|| ApiserverState::Unknown(lookup.no_facts_reason(kind)))
     };
-    match view.get::<Apiserver>(node) {
-        Ok(says) if says.ready => State::Ready,
-        Ok(says) if fails_at_etcd(says) && view.etcd_serving(node) => State::ShutOut,
-        Ok(says) if fails_at_etcd(says) => hidden(ProbeKind::EtcdReadLinearizable).unwrap_or(State::Otherwise),
-        _ if view.world.etcd_access.failed(node, view.now).is_some() => State::ShutOut,
-        Ok(_) => State::Otherwise,
-        Err(_) => hidden(ProbeKind::Apiserver).unwrap_or(State::Otherwise),
+    match view.get::<ApiserverStatus>(node) {
+        Ok(server) if server.ready => ApiserverState::Ready,
+        Ok(server) if has_failing_etcd_check(server) && view.is_etcd_serving(node) => ApiserverState::CannotUseEtcd,
+        Ok(server) if has_failing_etcd_check(server) => {
+            unknown_state(ProbeKind::EtcdReadLinearizable).unwrap_or(ApiserverState::OtherFailure)
+        }
+        _ if view.store.etcd_access.last_failure_age(node, view.now).is_some() => ApiserverState::CannotUseEtcd,
+        Ok(_) => ApiserverState::OtherFailure,
+        Err(_) => unknown_state(ProbeKind::Apiserver).unwrap_or(ApiserverState::OtherFailure),
     }
 }

@@ -1,39 +1,39 @@
 //! An API server that runs, and reports that it is not ready.
 
-use super::down::names_own_cause;
-use crate::diagnosis::{Component, Ill, Rule, Tag};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Apiserver, ProbeKind};
+use super::down::reports_own_cause;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ApiserverStatus, ProbeKind};
 use crate::reason::UnknownReason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-not-ready",
-    meaning: "the API server answers `/readyz`, and reports that it is not ready",
+    description: "the API server answers `/readyz`, and reports that it is not ready",
     title: "the API server of {node} is not ready",
-    next: &["See which of its checks fail: `kubectl -s https://{address}:{port} get --raw '/readyz?verbose'`."],
-    without_talos: &[],
-    part: Component::Api,
-    ill: Ill::Silent,
-    class: Class::Degraded(Loss::Api),
-    tags: &[Tag::ComesAndGoes],
-    scope: Scope::Node,
-    reads: &[ProbeKind::Apiserver],
+    next_steps: &["See which of its checks fail: `kubectl -s https://{address}:{port} get --raw '/readyz?verbose'`."],
+    non_talos_steps: &[],
+    component: Component::Apiserver,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Degraded(NodeLoss::Api),
+    tags: &[RuleTag::Intermittent],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::Apiserver],
     // An API server that starts is not ready for about 3 s.
-    timing: Timing::ms(4_000, 1_000),
+    timing: DebounceTiming::from_millis(4_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    match view.get::<Apiserver>(node) {
-        Ok(facts) if facts.ready => Verdict::Clear,
-        Ok(facts) if facts.failing.is_empty() => Verdict::raised("/readyz fails".to_owned()),
-        Ok(facts) => Verdict::raised(format!("/readyz fails: {}", facts.failing.join(", ")))
-            .own_reason(names_own_cause(view, node)),
-        Err(UnknownReason::Failed { failure, .. }) if failure.proves_absent() => Verdict::Clear,
-        Err(why) => Verdict::Unknown(why),
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    match view.get::<ApiserverStatus>(node) {
+        Ok(facts) if facts.ready => RuleVerdict::Clear,
+        Ok(facts) if facts.failing_checks.is_empty() => RuleVerdict::raised("/readyz fails".to_owned()),
+        Ok(facts) => RuleVerdict::raised(format!("/readyz fails: {}", facts.failing_checks.join(", ")))
+            .with_self_explained(reports_own_cause(view, node)),
+        Err(UnknownReason::Failed { failure, .. }) if failure.proves_process_down() => RuleVerdict::Clear,
+        Err(reason) => RuleVerdict::Unknown(reason),
     }
 }

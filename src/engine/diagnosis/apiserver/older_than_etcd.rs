@@ -1,49 +1,52 @@
-//! An API server that ran on while etcd was restored. Its caches hold what etcd no longer has, and controllers fail at
-//! each write, while every health check passes (kubernetes/kubernetes 95958).
+//! An API server that kept running while etcd was restored. Its caches hold data that etcd no longer has, and
+//! controllers fail on every write while all health checks pass (kubernetes/kubernetes 95958).
 //!
-//! defib sees a restore by a raft index that fell, or by another cluster ID, on most members.
+//! A restore is detected by a lower raft index or a different cluster ID on most members.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{APISERVER, EtcdStatus, ProbeKind};
-use crate::time::Human;
-use crate::view::View;
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-older-than-etcd",
-    meaning: "etcd's data went back on most members, as after a restore, and this API server has not restarted since",
+    description: "etcd's data went back on most members, as after a restore, and this API server has not restarted since",
     title: "etcd's data went back, and the API server of {node} still has the newer state",
-    next: &[
+    next_steps: &[
         "Restart the API servers one after the other. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
         "Then restart the controller manager, the scheduler and your own controllers.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         "Restart the API servers one after the other: `crictl stop --timeout 30 $(crictl ps -q --name '^kube-apiserver$')`.",
         "Then restart the controller manager, the scheduler and your own controllers.",
     ],
-    part: Component::Api,
-    ill: Ill::Apart,
-    class: Class::Risk,
+    component: Component::Apiserver,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver],
-    timing: Timing::ms(10_000, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver],
+    timing: DebounceTiming::from_millis(10_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let (windows, membership) = (&view.world.windows, &view.world.membership);
-    let back: Vec<_> = view.nodes().iter().filter_map(|one| Some((one, membership.went_back(one)?))).collect();
-    let Some((first, (old, seen))) = back.first().filter(|_| back.len() * 2 > view.nodes().len()) else {
-        return view.get::<EtcdStatus>(node).map_or_else(Verdict::Unknown, |_| Verdict::Clear);
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let (windows, membership) = (&view.store.windows, &view.store.membership);
+    let rolled_back: Vec<_> =
+        view.nodes().iter().filter_map(|member| Some((member, membership.rollback(member)?))).collect();
+    let Some((first, (old, detected_at))) = rolled_back.first().filter(|_| rolled_back.len() * 2 > view.nodes().len())
+    else {
+        return view.get::<EtcdStatus>(node).map_or_else(RuleVerdict::Unknown, |_| RuleVerdict::Clear);
     };
-    let closed = view.world.lapses.of(node).is_some_and(|lapse| lapse.closed_at >= Some(old.at));
+    let closed = view.store.apiserver_failures.get(node).is_some_and(|failure| failure.port_closed_at >= Some(old.at));
     if closed || windows.starts_since(node, APISERVER, old.at).next().is_some() {
-        return Verdict::Clear;
+        return RuleVerdict::Clear;
     }
-    let (ago, index) = (view.now.since(*seen), membership.word_of(first).map_or(0, |word| word.index));
-    Verdict::raised(format!("{} ago; the raft index was {}, and is {index}", Human(ago), old.index)).began(ago)
+    let (ago, index) = (view.now.since(*detected_at), membership.last_report(first).map_or(0, |status| status.index));
+    RuleVerdict::raised(format!("{} ago; the raft index was {}, and is {index}", HumanDuration(ago), old.index))
+        .with_onset_age(ago)
 }

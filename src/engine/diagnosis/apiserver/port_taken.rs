@@ -1,45 +1,47 @@
-//! A new API server that ends at every start, because another process has its port.
+//! A new API server that exits at every start because another process holds its port.
 //!
-//! Usually that is the old API server, which goes on answering with its old settings (rancher/rke2 1962). So `/readyz`
+//! Usually that is the old API server, which keeps responding with its old settings (rancher/rke2 1962), so `/readyz`
 //! may show nothing.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Cause, Container, Ending, KubeletLog, ProbeKind, apiserver_runs_alone};
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ContainerExit, ExitCause, KubeletLog, PodContainer, ProbeKind, is_sole_apiserver_running};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-port-taken",
-    meaning: "the newest container of the API server ended with `address already in use`. An old API server, or another program, still has the port",
+    description: "the newest container of the API server ended with `address already in use`. An old API server, or another program, still has the port",
     title: "another process holds the port of the API server on {node}",
-    next: &[
+    next_steps: &[
         "See which: `talosctl -n {address} netstat -lp`.",
         "If it is an old API server, end its container. Find the ID: `talosctl -n {address} containers -k`. Then: `talosctl -n {address} restart -k ID`.",
     ],
-    without_talos: &[],
-    part: Component::Api,
-    ill: Ill::Wrong,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::Apiserver,
+    failure_mode: FailureMode::Invalid,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosContainers, ProbeKind::TalosKubeletLog],
-    // An old API server may take some seconds to end.
-    timing: Timing::ms(30_000, 5_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosContainers, ProbeKind::TalosKubeletLog],
+    // An old API server may take a few seconds to exit.
+    timing: DebounceTiming::from_millis(30_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let log = match view.get::<Vec<Container>>(node) {
-        Ok(containers) if apiserver_runs_alone(containers) => return Verdict::Clear,
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let log = match view.get::<Vec<PodContainer>>(node) {
+        Ok(containers) if is_sole_apiserver_running(containers) => return RuleVerdict::Clear,
         Ok(_) => view.get::<KubeletLog>(node),
-        Err(why) => Err(why),
+        Err(reason) => Err(reason),
     };
-    match log.map(|log| &log.ended) {
-        Ok(Some(Ending { cause: Cause::Port, said, .. })) => Verdict::raised(said.clone()),
-        Ok(_) => Verdict::Clear,
-        Err(why) => Verdict::Unknown(why),
+    match log.map(|log| &log.last_exit) {
+        Ok(Some(ContainerExit { cause: ExitCause::Port, log_line: message, .. })) => {
+            RuleVerdict::raised(message.clone())
+        }
+        Ok(_) => RuleVerdict::Clear,
+        Err(reason) => RuleVerdict::Unknown(reason),
     }
 }

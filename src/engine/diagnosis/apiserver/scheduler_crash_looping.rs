@@ -1,23 +1,23 @@
-//! A scheduler that crashes again and again. Its starts are counted like the controller manager's.
+//! A crash-looping scheduler. Its starts are counted like the controller manager's.
 
-use super::controller_manager_crash_looping::{TIMING, loops};
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope};
+use super::controller_manager_crash_looping::{TIMING, assess_crash_loop};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{NodeLoss, RuleScope, Severity};
 use crate::observation::{ProbeKind, SCHEDULER};
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "scheduler-crash-looping",
-    meaning: "kube-scheduler on this node was started at least three times within ten minutes, and has not run for two minutes since. While it runs on another node, its work is done there",
+    description: "kube-scheduler on this node was started at least three times within ten minutes, and has not run for two minutes since. While it runs on another node, its work is done there",
     title: "the scheduler of {node} crashes again and again",
-    next: &["See why: `talosctl -n {address} logs -k kube-system/kube-scheduler-{node}:kube-scheduler`."],
-    without_talos: &[],
-    part: Component::Scheduler,
-    ill: Ill::Dead,
-    class: Class::Degraded(Loss::Spare),
+    next_steps: &["See why: `talosctl -n {address} logs -k kube-system/kube-scheduler-{node}:kube-scheduler`."],
+    non_talos_steps: &[],
+    component: Component::Scheduler,
+    failure_mode: FailureMode::Exited,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosContainers],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosContainers],
     timing: TIMING,
     thresholds: &[],
-    assess: |view, subject, was_open| loops(view, subject, was_open, SCHEDULER),
+    assess: |view, subject, was_open| assess_crash_loop(view, subject, was_open, SCHEDULER),
 };

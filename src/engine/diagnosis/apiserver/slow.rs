@@ -3,30 +3,30 @@
 //! Raised from [`RAISED_FROM`], clear below [`CLEAR_BELOW`]. A second is the limit that Kubernetes sets itself for a
 //! request of one object (SIG Scalability, API call latency). A healthy server answers `/readyz` within milliseconds.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Apiserver, Failure, NodeName, ProbeKind};
-use crate::threshold::{Side, Threshold, Unit};
-use crate::time::Human;
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ApiserverStatus, NodeName, ProbeFailure, ProbeKind};
+use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "apiserver-slow",
-    meaning: "the API server is ready, but takes at least 1 s to answer `/readyz` (clears below 500 ms)",
+    description: "the API server is ready, but takes at least 1 s to answer `/readyz` (clears below 500 ms)",
     title: "the API server of {node} is slow",
-    next: &[
+    next_steps: &[
         "If most API servers are slow and etcd is not, they are overloaded. Restart none: slow down or stop their busiest clients first.",
         "Look for a slow disk or a busy host: `defib check`.",
     ],
-    without_talos: &[],
-    part: Component::Api,
-    ill: Ill::Slow,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::Apiserver,
+    failure_mode: FailureMode::Slow,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::Apiserver],
-    timing: Timing::ms(10_000, 10_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::Apiserver],
+    timing: DebounceTiming::from_millis(10_000, 10_000),
     thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
     assess,
 };
@@ -34,44 +34,48 @@ pub(crate) static RULE: Rule = Rule {
 pub(crate) static RAISED_FROM: Threshold = Threshold {
     finding: "apiserver-slow",
     name: "raised-from",
-    usual: 1.0,
-    unit: Unit::Time,
-    least: 0.01,
-    most: 60.0,
-    beside: None,
+    default_value: 1.0,
+    unit: ThresholdUnit::Time,
+    min: 0.01,
+    max: 60.0,
+    constraint: None,
     source: "SIG Scalability's limit for a request of one object",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     finding: "apiserver-slow",
     name: "clear-below",
-    usual: 0.5,
-    unit: Unit::Time,
-    least: 0.0,
-    most: 60.0,
-    beside: Some(Side::AtMost(&RAISED_FROM)),
+    default_value: 0.5,
+    unit: ThresholdUnit::Time,
+    min: 0.0,
+    max: 60.0,
+    constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
     source: "half of the limit that opens it",
 };
 
-fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let facts = match view.get::<Apiserver>(node) {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let facts = match view.get::<ApiserverStatus>(node) {
         Ok(facts) => facts,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    if !facts.ready || facts.took < view.time(if was_open { &CLEAR_BELOW } else { &RAISED_FROM }) {
-        return Verdict::Clear;
+    if !facts.ready || facts.latency < view.threshold_duration(if was_open { &CLEAR_BELOW } else { &RAISED_FROM }) {
+        return RuleVerdict::Clear;
     }
-    let limit = view.time(&RAISED_FROM);
-    let slow = |other: &&NodeName| match view.get::<Apiserver>(other) {
-        Ok(says) => says.ready && says.took >= limit,
-        Err(_) => view.look_node(other, ProbeKind::Apiserver).failure().is_some_and(Failure::is_silence),
+    let limit = view.threshold_duration(&RAISED_FROM);
+    let is_slow = |peer: &&NodeName| match view.get::<ApiserverStatus>(peer) {
+        Ok(server) => server.ready && server.latency >= limit,
+        Err(_) => view.lookup_node(peer, ProbeKind::Apiserver).failure().is_some_and(ProbeFailure::is_unresponsive),
     };
-    let (slow, all) = (view.nodes().iter().filter(slow).count(), view.nodes().len());
-    // One slow API server is a symptom. Most of them have more clients than they bear, and a restart adds to that.
-    let most = slow > 1 && slow * 2 > all;
-    let others = if most { format!("; {slow} of {all} API servers are slow or hang") } else { String::new() };
-    Verdict::raised(format!("/readyz takes {} (limit {}){others}", Human(facts.took), Human(limit)))
-        .slight(!most)
-        .grave(most)
+    let (slow, total) = (view.nodes().iter().filter(is_slow).count(), view.nodes().len());
+    // One slow API server is a symptom. If most are slow they are overloaded, and a restart makes that worse.
+    let is_majority = slow > 1 && slow * 2 > total;
+    let suffix = if is_majority { format!("; {slow} of {total} API servers are slow or hang") } else { String::new() };
+    RuleVerdict::raised(format!(
+        "/readyz takes {} (limit {}){suffix}",
+        HumanDuration(facts.latency),
+        HumanDuration(limit)
+    ))
+    .with_minor(!is_majority)
+    .with_severe(is_majority)
 }

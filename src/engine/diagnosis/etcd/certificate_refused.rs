@@ -1,54 +1,58 @@
-//! A member whose certificate neither defib nor the API server beside it accepts. So defib's own CA file is not the
+//! A member whose certificate is rejected by both defib and the local API server, so defib's own CA file is not at
 //! fault.
 //!
-//! Somebody has made the certificates of one node anew with another CA, or has not renewed them.
+//! The node's certificates were reissued by another CA or were not renewed.
 
+use crate::apiserver_failures::ApiserverFailure;
+use crate::debounce::DebounceTiming;
 use crate::diagnosis::servers;
-use crate::diagnosis::without_talos::{RENEW_HERE, RESTART};
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::lapses::Lapse;
-use crate::latch::Timing;
+use crate::diagnosis::without_talos::{RENEW_NODE_CERTS, RESTART_CONTROL_PLANE};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind, TlsFault};
 use crate::reason::UnknownReason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-certificate-refused",
-    meaning: "etcd on this node shows a certificate that has expired or comes from an unknown CA, and the API server on the same node fails at etcd",
+    description: "etcd on this node shows a certificate that has expired or comes from an unknown CA, and the API server on the same node fails at etcd",
     title: "the API server of {node} does not accept the certificate of its etcd",
-    next: &[
+    next_steps: &[
         "Compare `cluster.etcd.ca` in the configuration of {node} with that of the other nodes, and correct it.",
         "Talos issues new certificates when the node restarts: `talosctl -n {address} reboot`.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         "If its CA is unknown, copy `/etc/kubernetes/pki/etcd/ca.crt` and `ca.key` from a node that works.",
-        RENEW_HERE,
-        RESTART,
+        RENEW_NODE_CERTS,
+        RESTART_CONTROL_PLANE,
     ],
-    part: Component::EtcdTrust,
-    ill: Ill::Away,
-    class: Class::Degraded(Loss::Spare),
+    component: Component::EtcdCerts,
+    failure_mode: FailureMode::Unavailable,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::Certificates],
-    // As `apiserver-not-ready`.
-    timing: Timing::ms(4_000, 1_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::Certificates],
+    // Same as `apiserver-not-ready`.
+    timing: DebounceTiming::from_millis(4_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    if !view.world.lapses.of(node).is_some_and(Lapse::failed_at_etcd) || view.get::<EtcdStatus>(node).is_ok() {
-        return Verdict::Clear;
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    if !view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check)
+        || view.get::<EtcdStatus>(node).is_ok()
+    {
+        return RuleVerdict::Clear;
     }
-    match servers::ETCD.fault(view, node) {
-        _ if servers::ETCD.has_expired(view, node) => Verdict::raised("it has expired".to_owned()),
-        Some((TlsFault::UnknownAuthority(_) | TlsFault::NotYetValid(_), detail)) => Verdict::raised(detail.to_owned()),
-        None if servers::ETCD.look(view, node).is_none() => {
-            Verdict::Unknown(UnknownReason::NotAsked(ProbeKind::EtcdReadSerializable))
+    match servers::ETCD.tls_fault(view, node) {
+        _ if servers::ETCD.has_expired(view, node) => RuleVerdict::raised("it has expired".to_owned()),
+        Some((TlsFault::UnknownAuthority(_) | TlsFault::NotYetValid(_), detail)) => {
+            RuleVerdict::raised(detail.to_owned())
         }
-        _ => Verdict::Clear,
+        None if servers::ETCD.direct_lookup(view, node).is_none() => {
+            RuleVerdict::Unknown(UnknownReason::NotConfigured(ProbeKind::EtcdReadSerializable))
+        }
+        _ => RuleVerdict::Clear,
     }
 }

@@ -3,56 +3,59 @@
 //! Four voters need three for quorum, so they survive the loss of one, as three voters do (etcd's FAQ, "why an odd
 //! number"). defib counts the members' own list, because it may contain a voter that is not configured here.
 
+use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCDCTL;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
 use crate::reason::{UnknownReason, reason};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-even-voters",
-    meaning: "an even number of voters tolerates no more failures than one voter less",
+    description: "an even number of voters tolerates no more failures than one voter less",
     title: "etcd has an even number of members",
-    next: &[
+    next_steps: &[
         "See the members: `talosctl -n {any} etcd members`.",
         "If the machine of one is gone, remove it: `talosctl -n {any} etcd remove-member ID`.",
         "Otherwise add a control-plane node.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         ETCDCTL,
         "See the members: `etcdctl member list`. If the machine of one is gone and all others answer, remove it: `etcdctl member remove ID`.",
         "Otherwise add a control-plane node.",
     ],
-    part: Component::Peers,
-    ill: Ill::Apart,
-    class: Class::Advice,
+    component: Component::EtcdPeers,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Advice,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::EtcdMembers],
-    timing: Timing::ms(60_000, 10_000),
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdMembers],
+    timing: DebounceTiming::from_millis(60_000, 10_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let Some(members) = view.nodes().iter().find_map(|node| view.get::<EtcdMembers>(node).ok()) else {
-        let why = view.nodes().first().map(|node| view.why(node, ProbeKind::EtcdMembers));
-        return Verdict::Unknown(why.unwrap_or(UnknownReason::NotAsked(ProbeKind::EtcdMembers)));
+        let reason = view.nodes().first().map(|node| view.unknown_reason(node, ProbeKind::EtcdMembers));
+        return RuleVerdict::Unknown(reason.unwrap_or(UnknownReason::NotConfigured(ProbeKind::EtcdMembers)));
     };
     if members.members.iter().any(|member| member.learner) {
         // A learner becomes a voter within minutes. If it does not, that is a finding of its own.
-        return Verdict::Clear;
+        return RuleVerdict::Clear;
     }
     let voters = members.members.len();
     if voters == 0 {
-        return Verdict::Unknown(UnknownReason::Lacks(ProbeKind::EtcdMembers, reason!("etcd lists no voter")));
+        return RuleVerdict::Unknown(UnknownReason::MissingData(
+            ProbeKind::EtcdMembers,
+            reason!("etcd lists no voter"),
+        ));
     }
     if voters % 2 == 1 {
-        return Verdict::Clear;
+        return RuleVerdict::Clear;
     }
     let failures = voters / 2 - 1;
     let plural = if failures == 1 { "" } else { "s" };
-    Verdict::raised(format!("{voters} voters tolerate {failures} failure{plural}, the same as {}", voters - 1))
+    RuleVerdict::raised(format!("{voters} voters tolerate {failures} failure{plural}, the same as {}", voters - 1))
 }

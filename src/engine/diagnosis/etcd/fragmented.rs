@@ -1,33 +1,33 @@
 //! A database file that is more than half empty. A defragmentation gives that space back.
 //!
-//! As etcd's mixin (`etcdDatabaseHighFragmentationRatio`): less than [`IN_USE_BELOW`] % in use, of more than
-//! [`SIZE_MIN`] MiB. Defragment one member at a time, the leader last, and never while another member is unhealthy: a
-//! defragmentation stops its member.
+//! Follows etcd's mixin (`etcdDatabaseHighFragmentationRatio`): less than [`IN_USE_BELOW`] % in use, of more than
+//! [`SIZE_MIN`] MiB. Defragment one member at a time, the leader last, and never while another member is unhealthy:
+//! defragmentation blocks its member.
 
+use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCDCTL;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
-use crate::threshold::{Side, Threshold, Unit};
-use crate::view::View;
+use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-fragmented",
-    meaning: "less than half of a member's database file of over 100 MiB is in use (clears from 60 %)",
+    description: "less than half of a member's database file of over 100 MiB is in use (clears from 60 %)",
     title: "more than half of etcd's database file on {node} is empty",
-    next: &["Defragment it at a quiet time, one node after the other: `talosctl -n {address} etcd defrag`."],
-    without_talos: &[
+    next_steps: &["Defragment it at a quiet time, one node after the other: `talosctl -n {address} etcd defrag`."],
+    non_talos_steps: &[
         ETCDCTL,
         "At a quiet time, on one node after the other, the leader last: `etcdctl defrag --command-timeout 120s`.",
     ],
-    part: Component::Data,
-    ill: Ill::Apart,
-    class: Class::Advice,
+    component: Component::EtcdData,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Advice,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::EtcdStatus],
-    timing: Timing::ms(60_000, 10_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdStatus],
+    timing: DebounceTiming::from_millis(60_000, 10_000),
     thresholds: &[&IN_USE_BELOW, &CLEAR_FROM, &SIZE_MIN],
     assess,
 };
@@ -35,52 +35,52 @@ pub(crate) static RULE: Rule = Rule {
 pub(crate) static IN_USE_BELOW: Threshold = Threshold {
     finding: "etcd-fragmented",
     name: "in-use-below-percent",
-    usual: 50.0,
-    unit: Unit::Percent,
-    least: 1.0,
-    most: 99.0,
-    beside: None,
+    default_value: 50.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 99.0,
+    constraint: None,
     source: "etcd's mixin, etcdDatabaseHighFragmentationRatio",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
     finding: "etcd-fragmented",
     name: "clear-from-percent",
-    usual: 60.0,
-    unit: Unit::Percent,
-    least: 1.0,
-    most: 100.0,
-    beside: Some(Side::AtLeast(&IN_USE_BELOW)),
+    default_value: 60.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 100.0,
+    constraint: Some(ThresholdConstraint::AtLeast(&IN_USE_BELOW)),
     source: "a fifth more than the limit that opens it",
 };
 
 pub(crate) static SIZE_MIN: Threshold = Threshold {
     finding: "etcd-fragmented",
     name: "size-min-mib",
-    usual: 100.0,
-    unit: Unit::Mebibytes,
-    least: 1.0,
-    most: 100_000.0,
-    beside: None,
+    default_value: 100.0,
+    unit: ThresholdUnit::Mebibytes,
+    min: 1.0,
+    max: 100_000.0,
+    constraint: None,
     source: "etcd's mixin, etcdDatabaseHighFragmentationRatio: 100 MiB",
 };
 
 const MIB: u64 = 1024 * 1024;
 
-fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let status = match view.get::<EtcdStatus>(node) {
         Ok(status) => status,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let (size, used) = (status.db_size_bytes, status.db_in_use_bytes);
     // etcd before 3.4 does not report what is in use.
-    if size <= view.count(&SIZE_MIN) * MIB || used == 0 {
-        return Verdict::Clear;
+    if size <= view.threshold_count(&SIZE_MIN) * MIB || used == 0 {
+        return RuleVerdict::Clear;
     }
     let percent = used.saturating_mul(100) / size;
-    if percent >= view.count(if was_open { &CLEAR_FROM } else { &IN_USE_BELOW }) {
-        return Verdict::Clear;
+    if percent >= view.threshold_count(if was_open { &CLEAR_FROM } else { &IN_USE_BELOW }) {
+        return RuleVerdict::Clear;
     }
-    Verdict::raised(format!("{} MiB of {} MiB in use, {percent} %", used / MIB, size / MIB))
+    RuleVerdict::raised(format!("{} MiB of {} MiB in use, {percent} %", used / MIB, size / MIB))
 }

@@ -1,46 +1,46 @@
-//! etcd has shrunk to one voter. It works, and so nothing else warns, but one disk has the only copy of the data.
+//! etcd has shrunk to one voter. It works, so nothing else warns, but one disk holds the only copy of the data.
 //!
-//! A controller removes members one after the other when it scales a control plane down, or when it cannot match them
-//! with its Machines. A cluster that is configured with one node is built like that, so this rule reports nothing.
+//! A controller removes members one by one when it scales a control plane down, or when it cannot match them to its
+//! Machines. This rule reports nothing for a cluster that is configured with one node.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, ProbeKind};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-last-copy",
-    meaning: "the cluster is configured with several nodes, and etcd lists only one voter. If that node's disk is lost, the cluster's data is lost",
+    description: "the cluster is configured with several nodes, and etcd lists only one voter. If that node's disk is lost, the cluster's data is lost",
     title: "etcd has only one copy of its data left",
-    next: &[
+    next_steps: &[
         "Save the data now: `defib snapshot`. Do not reboot, reset or delete the node that has it.",
         "If a controller removes the members, pause it. Then add control-plane nodes until there are three.",
     ],
-    without_talos: &[],
-    part: Component::Spare,
-    ill: Ill::Aside,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::EtcdRedundancy,
+    failure_mode: FailureMode::SymptomOnly,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::EtcdMembers],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdMembers],
     // The lists are read every ten seconds.
-    timing: Timing::ms(10_000, 10_000),
+    timing: DebounceTiming::from_millis(10_000, 10_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, was_open: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
     let (nodes, kind) = (view.nodes(), ProbeKind::EtcdMembers);
     // A removed member keeps its old list, and serves no reads.
-    let serving = nodes.iter().filter(|node| view.etcd_serving(node));
+    let serving = nodes.iter().filter(|node| view.is_etcd_serving(node));
     let mut lists = serving.filter_map(|node| Some((node, view.get::<EtcdMembers>(node).ok()?)));
-    let alone = |list: &EtcdMembers| list.members.iter().filter(|member| !member.learner).count() == 1;
+    let has_single_voter = |list: &EtcdMembers| list.members.iter().filter(|member| !member.learner).count() == 1;
     match (lists.next(), nodes) {
-        (Some((node, list)), [_, _, ..]) if alone(list) && lists.next().is_none() => {
-            Verdict::raised(format!("etcd on {node} lists 1 voter; {} nodes are configured", nodes.len()))
+        (Some((node, list)), [_, _, ..]) if has_single_voter(list) && lists.next().is_none() => {
+            RuleVerdict::raised(format!("etcd on {node} lists 1 voter; {} nodes are configured", nodes.len()))
         }
-        (None, [first, ..]) if was_open => Verdict::Unknown(view.why(first, kind)),
-        _ => Verdict::Clear,
+        (None, [first, ..]) if was_open => RuleVerdict::Unknown(view.unknown_reason(first, kind)),
+        _ => RuleVerdict::Clear,
     }
 }

@@ -1,63 +1,65 @@
-//! A member whose process is proven absent, as its machine reports. A port that refuses proves nothing alone, because a
-//! firewall may refuse instead. Without Talos a second sign decides: its API server or its peers miss it, too.
+//! A member whose process is proven absent by its machine. A refused connection alone proves nothing, because a
+//! firewall may refuse it. Without Talos, a second signal is required: its API server or its peers cannot reach it
+//! either.
 
-use super::word::{closed, gone};
+use super::voter_state::{inferred_absent, port_refused_reason};
+use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::{END_BACK_OFF, ETCD_LOG, KUBELET_LOG};
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Failure, ProbeKind, TalosServices};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeFailure, ProbeKind, TalosServices};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-down",
-    meaning: "Talos reports that etcd does not run on this node. Or, without Talos, etcd's port refuses defib and the API server on the same node fails at etcd, or is gone too, or the other members receive nothing from this one. etcd works on while a majority of its members runs",
+    description: "Talos reports that etcd does not run on this node. Or, without Talos, etcd's port refuses defib and the API server on the same node fails at etcd, or is gone too, or the other members receive nothing from this one. etcd works on while a majority of its members runs",
     title: "etcd on {node} does not run",
-    next: &[
+    next_steps: &[
         "If it does not start again within a minute, see why: `talosctl -n {address} logs etcd`.",
         "If the log names no cause, and the other members work, reboot the node: `talosctl -n {address} reboot`.",
     ],
-    without_talos: &[ETCD_LOG, KUBELET_LOG, END_BACK_OFF],
-    part: Component::Member,
-    ill: Ill::Dead,
-    class: Class::Degraded(Loss::Spare),
+    non_talos_steps: &[ETCD_LOG, KUBELET_LOG, END_BACK_OFF],
+    component: Component::EtcdMember,
+    failure_mode: FailureMode::Exited,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::EtcdStatus, ProbeKind::TalosServices, ProbeKind::Apiserver],
-    timing: Timing::ms(300, 1_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::TalosServices, ProbeKind::Apiserver],
+    timing: DebounceTiming::from_millis(300, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let look = view.look_node(node, ProbeKind::EtcdStatus);
-    if look.facts().is_some() {
-        return Verdict::Clear;
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
+    if lookup.facts().is_some() {
+        return RuleVerdict::Clear;
     }
     let service = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
     if let Some(etcd) = service.filter(|etcd| !etcd.is_running()) {
-        let said = if etcd.said.is_empty() { String::new() } else { format!(" ({})", etcd.said) };
-        return Verdict::raised(format!("Talos reports etcd as {}{said}", etcd.state)).own_reason(!etcd.has_failed());
+        let message = if etcd.last_event.is_empty() { String::new() } else { format!(" ({})", etcd.last_event) };
+        return RuleVerdict::raised(format!("Talos reports etcd as {}{message}", etcd.state))
+            .with_self_explained(!etcd.has_failed());
     }
-    if let Some(why) = gone(view, node) {
-        return Verdict::raised(why);
+    if let Some(reason) = inferred_absent(view, node) {
+        return RuleVerdict::raised(reason);
     }
-    match look.failure() {
-        // A member that starts again reads its log before it listens.
-        Some(failure) if failure.proves_absent() && was_open => {
-            Verdict::raised("etcd's port is still closed".to_owned())
+    match lookup.failure() {
+        // A restarting member replays its log before it listens.
+        Some(failure) if failure.proves_process_down() && was_open => {
+            RuleVerdict::raised("etcd's port is still closed".to_owned())
         }
-        Some(failure) if failure.proves_absent() => Verdict::Unknown(closed(view, node)),
+        Some(failure) if failure.proves_process_down() => RuleVerdict::Unknown(port_refused_reason(view, node)),
         // A process that is just dying resets its connections. If the member was down before, it still is.
-        Some(Failure::Reset) if was_open => Verdict::raised("etcd resets its connections".to_owned()),
-        // Without a credential, its open port is all that shows its return.
-        _ if was_open && look.listens() => Verdict::Clear,
-        Some(failure) if failure.is_silence() && look.through_talos() && service.is_none() => {
-            Verdict::Unknown(reason!("Talos gets no answer from etcd, which may be stopped or hang").into())
+        Some(ProbeFailure::Reset) if was_open => RuleVerdict::raised("etcd resets its connections".to_owned()),
+        // Without a credential, an open port is the only sign of recovery.
+        _ if was_open && lookup.is_listening() => RuleVerdict::Clear,
+        Some(failure) if failure.is_unresponsive() && lookup.is_via_talos() && service.is_none() => {
+            RuleVerdict::Unknown(reason!("Talos gets no answer from etcd, which may be stopped or hang").into())
         }
-        Some(failure) if failure.is_silence() => Verdict::Clear,
-        _ => Verdict::Unknown(look.why(ProbeKind::EtcdStatus)),
+        Some(failure) if failure.is_unresponsive() => RuleVerdict::Clear,
+        _ => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::EtcdStatus)),
     }
 }

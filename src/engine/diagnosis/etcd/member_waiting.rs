@@ -1,49 +1,53 @@
-//! A member that has not answered since it started.
+//! A member that has not responded since it started.
 //!
-//! A new etcd process takes connections at once, and answers no handshake until it has loaded its database and has a
-//! leader (measured on 3.6.16). With many gigabytes that takes a quarter of an hour, and a restart begins it anew
+//! A new etcd process accepts connections immediately but completes no handshake until it has loaded its database and
+//! has a leader (measured on 3.6.16). With many gigabytes that takes 15 minutes, and a restart starts over
 //! (rancher/rke2 10424).
 
-use super::word::{absent, waits};
+use super::voter_state::{is_waiting, proven_absent};
+use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCD_LOG;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-member-waiting",
-    meaning: "etcd on this node accepts connections, and defib knows of no answer since it started. It loads its database, or waits for a leader",
+    description: "etcd on this node accepts connections, and defib knows of no answer since it started. It loads its database, or waits for a leader",
     title: "etcd on {node} still starts, or waits for the other members",
-    next: &[
+    next_steps: &[
         "Wait, and do not restart {node}: etcd would begin anew. A large database can take 15 minutes.",
         "See how far it is: `talosctl -n {address} logs etcd --tail 50`.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         "Wait, and do not restart {node}: etcd would begin anew. A large database can take 15 minutes.",
         ETCD_LOG,
     ],
-    part: Component::Joined,
-    ill: Ill::Silent,
-    class: Class::Degraded(Loss::Spare),
+    component: Component::EtcdMembership,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::EtcdStatus, ProbeKind::TalosServices],
-    timing: Timing::ms(1_000, 1_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::TalosServices],
+    timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let look = view.look_node(node, ProbeKind::EtcdStatus);
-    match look.failure() {
-        _ if waits(view, node) => Verdict::raised("it runs, and no answer since its start is known".to_owned()),
-        Some(failure) if failure.is_silence() || failure.proves_absent() || absent(view, node).is_some() => {
-            Verdict::Clear
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
+    match lookup.failure() {
+        _ if is_waiting(view, node) => {
+            RuleVerdict::raised("it runs, and no answer since its start is known".to_owned())
         }
-        None if look.facts().is_some() => Verdict::Clear,
-        _ => Verdict::Unknown(look.why(ProbeKind::EtcdStatus)),
+        Some(failure)
+            if failure.is_unresponsive() || failure.proves_process_down() || proven_absent(view, node).is_some() =>
+        {
+            RuleVerdict::Clear
+        }
+        None if lookup.facts().is_some() => RuleVerdict::Clear,
+        _ => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::EtcdStatus)),
     }
 }

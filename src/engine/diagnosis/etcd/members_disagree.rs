@@ -1,45 +1,45 @@
 //! Members that do not belong together: different cluster IDs, different lists of members, or two leaders in one term.
 //!
-//! Two leaders in *different* terms are one outdated view, and no fault. In one term they are impossible in one raft
-//! group. Lists may differ for a moment while a member is added, so the finding opens after 30 s ([`RULE`]). No
-//! playbook answers it. The guard `quorum` blocks repairs while cluster IDs differ. While lists differ, it blocks those
-//! that take a member down.
+//! Two leaders in *different* terms are a stale view, not a fault. Two in one term are impossible within one raft
+//! group. Lists may differ briefly while a member is added, so the finding opens after 30 s ([`RULE`]). No playbook
+//! handles it. The `quorum` guard blocks repairs while cluster IDs differ, and those that take a member down while
+//! lists differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::debounce::DebounceTiming;
 use crate::diagnosis::without_talos::ETCDCTL;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, ProbeKind};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-members-disagree",
-    meaning: "members report different cluster IDs, different member lists, or two leaders in one term",
+    description: "members report different cluster IDs, different member lists, or two leaders in one term",
     title: "etcd's members disagree about their cluster",
-    next: &[
+    next_steps: &[
         "Run `talosctl -n {addresses} etcd status`. The side with quorum and the highest raft term and index is current.",
         "Change nothing before you know which side that is.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         ETCDCTL,
         "On each node: `etcdctl endpoint status -w table`. The side with a leader and more than half of the members is current.",
         "Change nothing before you know which side that is.",
     ],
-    part: Component::Peers,
-    ill: Ill::Wrong,
-    class: Class::Degraded(Loss::Spare),
+    component: Component::EtcdPeers,
+    failure_mode: FailureMode::Invalid,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
-    timing: Timing::ms(30_000, 5_000),
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::EtcdMembers],
+    timing: DebounceTiming::from_millis(30_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let statuses: Vec<_> =
         view.nodes().iter().filter_map(|node| Some((node.as_str(), view.get::<EtcdStatus>(node).ok()?))).collect();
     let mut clusters: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
@@ -54,11 +54,11 @@ fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
         }
     }
     if clusters.len() > 1 {
-        let each: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{} in {id:x}", nodes.join(", "))).collect();
-        return Verdict::raised(format!("different cluster IDs: {}", each.join("; ")));
+        let groups: Vec<_> = clusters.iter().map(|(id, nodes)| format!("{} in {id:x}", nodes.join(", "))).collect();
+        return RuleVerdict::raised(format!("different cluster IDs: {}", groups.join("; ")));
     }
-    if let Some((term, two)) = leaders.iter().find(|(_, leaders)| leaders.len() > 1) {
-        return Verdict::raised(format!("{} leaders in term {term}", two.len()));
+    if let Some((term, term_leaders)) = leaders.iter().find(|(_, leaders)| leaders.len() > 1) {
+        return RuleVerdict::raised(format!("{} leaders in term {term}", term_leaders.len()));
     }
     let mut lists: BTreeMap<Vec<u64>, Vec<&str>> = BTreeMap::new();
     for node in view.nodes() {
@@ -69,9 +69,13 @@ fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
         }
     }
     if lists.len() > 1 {
-        let each: Vec<_> =
+        let groups: Vec<_> =
             lists.iter().map(|(ids, nodes)| format!("{} list {}", nodes.join(", "), ids.len())).collect();
-        return Verdict::raised(format!("different member lists: {}", each.join("; ")));
+        return RuleVerdict::raised(format!("different member lists: {}", groups.join("; ")));
     }
-    if statuses.is_empty() { Verdict::Unknown(reason!("no member of etcd answers").into()) } else { Verdict::Clear }
+    if statuses.is_empty() {
+        RuleVerdict::Unknown(reason!("no member of etcd answers").into())
+    } else {
+        RuleVerdict::Clear
+    }
 }

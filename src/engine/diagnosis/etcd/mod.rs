@@ -1,4 +1,4 @@
-//! Conditions of etcd.
+//! Rules for etcd.
 
 pub(super) mod certificate_expired;
 pub(super) mod certificate_refused;
@@ -25,4 +25,4 @@ pub(crate) mod quorum_thin;
 pub(super) mod slow_disk;
 pub(super) mod starved;
 pub(super) mod voter_never_started;
-pub(crate) mod word;
+pub(crate) mod voter_state;

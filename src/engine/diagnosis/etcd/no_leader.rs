@@ -1,52 +1,53 @@
 //! Every voter that answers reports that it has no leader. A voter whose answer defib cannot read may still have one,
 //! or lead.
 
-use super::word;
-use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use super::voter_state;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-no-leader",
-    meaning: "no member of etcd that answers has a leader. Nothing can be written. Running pods continue",
+    description: "no member of etcd that answers has a leader. Nothing can be written. Running pods continue",
     title: "etcd has no leader",
-    next: &[
+    next_steps: &[
         "See which members answer: `defib check`.",
         "Check that the members reach each other on port 2380: `talosctl -n {any} logs etcd`.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         "See which members answer: `defib check`.",
         "Check that the members reach each other on port 2380: `nc -zvw3 {other} 2380`.",
     ],
-    part: Component::Store,
-    ill: Ill::Silent,
-    class: Class::Outage,
-    tags: &[Tag::Stops(Impact::NoWrites, "etcd has no leader")],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::EtcdStatus],
+    component: Component::EtcdQuorum,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd has no leader")],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdStatus],
     // An election takes one to two election timeouts of 1 s.
-    timing: Timing::ms(2_500, 1_000),
+    timing: DebounceTiming::from_millis(2_500, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let voters =
         || view.nodes().iter().filter_map(|node| view.get::<EtcdStatus>(node).ok()).filter(|status| !status.learner);
-    let speaking = voters().count();
-    let unheard = || word::count(view).filter(|count| !count.too_few).and_then(|count| count.unheard);
-    if speaking == 0 {
-        return Verdict::Unknown(unheard().unwrap_or_else(|| reason!("no member of etcd answers").into()));
+    let responding = voters().count();
+    let unknown_reason =
+        || voter_state::tally_voters(view).filter(|count| !count.too_few).and_then(|count| count.unknown_reason);
+    if responding == 0 {
+        return RuleVerdict::Unknown(unknown_reason().unwrap_or_else(|| reason!("no member of etcd answers").into()));
     }
     if voters().any(|status| status.leader != 0) {
-        return Verdict::Clear;
+        return RuleVerdict::Clear;
     }
-    if let Some(why) = unheard() {
-        return Verdict::Unknown(why);
+    if let Some(reason) = unknown_reason() {
+        return RuleVerdict::Unknown(reason);
     }
     let term = voters().map(|status| status.term).max().unwrap_or(0);
-    Verdict::raised(format!("no member that answers has a leader; term {term}"))
+    RuleVerdict::raised(format!("no member that answers has a leader; term {term}"))
 }

@@ -1,62 +1,65 @@
-//! Members that look for each other at addresses which the nodes no longer have (siderolabs/talos 12720).
+//! Members that look for each other at addresses that the nodes no longer have (siderolabs/talos 12720).
 //!
-//! etcd keeps the addresses of its members in its data, and changes them only with quorum. Members may also use a
-//! network of their own. So this rule reports nothing if etcd has ever worked for defib at today's addresses.
+//! etcd stores its members' addresses in its data and changes them only with quorum. Members may also use a separate
+//! network, so this rule reports nothing if etcd has ever served defib at the current addresses.
 
 use core::net::{IpAddr, SocketAddr};
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdMembers, EtcdStatus, NodeName, ProbeKind};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-peers-moved",
-    meaning: "etcd has never worked at the addresses in defib.yaml, and its member list has other addresses for every member that answers. The nodes have moved to another network",
+    description: "etcd has never worked at the addresses in defib.yaml, and its member list has other addresses for every member that answers. The nodes have moved to another network",
     title: "etcd's members look for each other at addresses that the nodes do not have",
-    next: &[
+    next_steps: &[
         "Give each machine its old address again, also as a second address. etcd then recovers by itself. Do not restore a snapshot: nothing is lost.",
         "Then move one node at a time.",
     ],
-    without_talos: &[],
-    part: Component::Peers,
-    ill: Ill::Wrong,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::EtcdPeers,
+    failure_mode: FailureMode::Invalid,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus],
-    timing: Timing::ms(10_000, 1_000),
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdMembers, ProbeKind::EtcdStatus],
+    timing: DebounceTiming::from_millis(10_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    if view.nodes().iter().any(|node| view.world.hearing.of(node).has_served) {
-        return Verdict::Clear;
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    if view.nodes().iter().any(|node| view.store.member_liveness.get(node).has_served) {
+        return RuleVerdict::Clear;
     }
     let lists = view.nodes().iter().filter_map(|node| Some((node, view.get::<EtcdMembers>(node).ok()?)));
-    match lists.map(|(node, list)| moved(view, node, list)).collect::<Option<Vec<_>>>() {
-        Some(all) if all.is_empty() => Verdict::Unknown(reason!("no member of etcd lists the others").into()),
-        Some(all)
-            if view.nodes().iter().all(|node| view.get::<EtcdStatus>(node).map_or(true, |says| says.leader == 0)) =>
+    match lists.map(|(node, list)| describe_move(view, node, list)).collect::<Option<Vec<_>>>() {
+        Some(moves) if moves.is_empty() => RuleVerdict::Unknown(reason!("no member of etcd lists the others").into()),
+        Some(moves)
+            if view
+                .nodes()
+                .iter()
+                .all(|node| view.get::<EtcdStatus>(node).map_or(true, |status| status.leader == 0)) =>
         {
-            Verdict::raised(all.join("; "))
+            RuleVerdict::raised(moves.join("; "))
         }
-        _ => Verdict::Clear,
+        _ => RuleVerdict::Clear,
     }
 }
 
-/// Where a node is and where its member is listed, if these differ. A host name may have moved with it.
-fn moved(view: &View<'_>, node: &NodeName, list: &EtcdMembers) -> Option<String> {
-    let own = list.members.iter().find(|member| Some(member.id) == view.world.membership.id_of(node))?;
-    let now: IpAddr = list.asked_at.as_ref()?.parse().ok()?;
-    let listed: Vec<IpAddr> = own.peer_urls.iter().map(|url| address(url)).collect::<Option<_>>()?;
-    let known = listed.contains(&now) || own.client_urls.iter().any(|url| address(url) == Some(now));
-    listed.first().filter(|_| !known).map(|listed| format!("{node} is at {now}, and listed at {listed}"))
+/// Describes where a node is and where its member is listed, if these differ. A host name may have moved with the node.
+fn describe_move(view: &ClusterView<'_>, node: &NodeName, list: &EtcdMembers) -> Option<String> {
+    let member = list.members.iter().find(|entry| Some(entry.id) == view.store.membership.member_id(node))?;
+    let current: IpAddr = list.probed_address.as_ref()?.parse().ok()?;
+    let listed: Vec<IpAddr> = member.peer_urls.iter().map(|url| parse_url_ip(url)).collect::<Option<_>>()?;
+    let known = listed.contains(&current) || member.client_urls.iter().any(|url| parse_url_ip(url) == Some(current));
+    listed.first().filter(|_| !known).map(|listed| format!("{node} is at {current}, and listed at {listed}"))
 }
 
-fn address(url: &str) -> Option<IpAddr> {
+fn parse_url_ip(url: &str) -> Option<IpAddr> {
     url.split_once("://")?.1.trim_end_matches('/').parse().ok().map(|socket: SocketAddr| socket.ip())
 }

@@ -1,60 +1,65 @@
 //! etcd has no majority: nothing can be written, and no linearizable read succeeds.
 //!
-//! A read that succeeds at one voter proves quorum. A read that fails proves nothing, because a probe gives up long
-//! before the server's own 7 s. So defib asks all voters, and believes only what etcd and its machines report. Quorum
-//! is lost if so many voters have no leader, let reads time out while they answer, or do not run, that the others are
-//! too few. It is also lost if one voter complains, and all others do not answer. A voter whose answer defib cannot
-//! read may still serve.
+//! A successful read at one voter proves quorum. A failed read proves nothing, because a probe times out long before
+//! the server's own 7 s. So defib probes all voters and relies only on what etcd and its machines report. Quorum is
+//! lost if so many voters have no leader, time out on reads while responding, or are not running, that the rest are too
+//! few. It is also lost if one voter reports such a failure and all others are unresponsive. A voter whose response
+//! defib cannot read may still be serving.
 
-use super::word::{Count, count};
-use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use super::voter_state::{VoterTally, tally_voters};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-quorum-lost",
-    meaning: "too few members of etcd work. Nothing can be written. Running pods continue",
+    description: "too few members of etcd work. Nothing can be written. Running pods continue",
     title: "etcd has no quorum",
-    next: &[
+    next_steps: &[
         "See which members are missing: `defib check`. Start their machines, or repair their network.",
         "If all members run, look for what slows them down: a busy CPU, or a slow disk.",
     ],
-    without_talos: &[],
-    part: Component::Store,
-    ill: Ill::Silent,
-    class: Class::Outage,
-    tags: &[Tag::Stops(Impact::NoWrites, "etcd has no quorum"), Tag::ComesAndGoes],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::TalosServices],
-    timing: Timing::ms(1_000, 0),
+    non_talos_steps: &[],
+    component: Component::EtcdQuorum,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::NoWrites, "etcd has no quorum"), RuleTag::Intermittent],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus, ProbeKind::TalosServices],
+    timing: DebounceTiming::from_millis(1_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, was_open: bool) -> Verdict {
-    let Some(Count { complaining: answer, unheard, too_few, .. }) = count(view) else { return Verdict::Clear };
-    let listens = |node: &&NodeName| view.look_node(node, ProbeKind::EtcdStatus).listens();
-    match unheard {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let Some(VoterTally { responding, unknown_reason: unknown, too_few, .. }) = tally_voters(view) else {
+        return RuleVerdict::Clear;
+    };
+    let is_listening = |node: &&NodeName| view.lookup_node(node, ProbeKind::EtcdStatus).is_listening();
+    match unknown {
         // Without a credential defib has no member list. A ready API server shows that fewer members are enough.
-        _ if view.nodes().iter().filter(listens).any(|node| view.apiserver_ready(node)) && too_few => Verdict::Clear,
-        _ if too_few => Verdict::raised(missing(view, answer)),
-        // Without a credential, closed ports have opened it. Nothing but open ports can close it.
-        Some(_) if was_open && view.nodes().iter().filter(listens).count() >= view.quorum() => Verdict::Clear,
-        Some(why) => Verdict::Unknown(why),
-        None if answer > 0 => Verdict::raised(missing(view, answer)),
-        None => Verdict::Unknown(reason!("no member of etcd reports whether it has a leader").into()),
+        _ if view.nodes().iter().filter(is_listening).any(|node| view.is_apiserver_ready(node)) && too_few => {
+            RuleVerdict::Clear
+        }
+        _ if too_few => RuleVerdict::raised(describe_missing(view, responding)),
+        // Without a credential, closed ports opened the finding, so only open ports can close it.
+        Some(_) if was_open && view.nodes().iter().filter(is_listening).count() >= view.quorum() => RuleVerdict::Clear,
+        Some(reason) => RuleVerdict::Unknown(reason),
+        None if responding > 0 => RuleVerdict::raised(describe_missing(view, responding)),
+        None => RuleVerdict::Unknown(reason!("no member of etcd reports whether it has a leader").into()),
     }
 }
 
-/// How many members must come back. `answer`: the voters that answer, but do not work without the others.
-fn missing(view: &View<'_>, answer: usize) -> String {
-    let (voters, quorum) = (view.voters(), view.quorum());
-    let verb = if answer == 1 { "works" } else { "work" };
-    match quorum.saturating_sub(answer) {
-        0 => format!("{answer} of {voters} members run, but none completes a read"),
-        _ => format!("{answer} of {voters} members {verb}, {quorum} are needed"),
+/// Describes how many members are missing. `responding` counts the voters that respond but cannot work without the
+/// others.
+fn describe_missing(view: &ClusterView<'_>, responding: usize) -> String {
+    let (voters, quorum) = (view.voter_count(), view.quorum());
+    let verb = if responding == 1 { "works" } else { "work" };
+    match quorum.saturating_sub(responding) {
+        0 => format!("{responding} of {voters} members run, but none completes a read"),
+        _ => format!("{responding} of {voters} members {verb}, {quorum} are needed"),
     }
 }

@@ -1,37 +1,37 @@
-//! A member whose disk takes long to make its log or its database durable. That is the most common cause of lost
-//! leaders.
+//! A member whose disk is slow to make its WAL or database durable. That is the most common cause of lost leaders.
 //!
-//! Over its window: the log's syncs at p99 from [`FSYNC_FROM`], or the database's commits at p99 from [`COMMIT_FROM`];
-//! clear below half. etcd's FAQ asks for p99 below 10 ms and 25 ms; its mixin alerts at 500 ms and 250 ms for ten
-//! minutes. Followers begin to notice a sync that takes one heartbeat (100 ms), so that is the limit here.
+//! Raised if, over the window, the p99 WAL fsync reaches [`FSYNC_FROM`] or the p99 backend commit reaches
+//! [`COMMIT_FROM`]; clears below half. etcd's FAQ asks for a p99 below 10 ms and 25 ms; its mixin alerts at 500 ms and
+//! 250 ms for ten minutes. Followers begin to notice an fsync that takes one heartbeat (100 ms), so that is the limit
+//! here.
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind};
 use crate::reason::{UnknownReason, reason};
-use crate::threshold::{Threshold, Unit};
-use crate::time::Human;
-use crate::view::View;
+use crate::threshold::{Threshold, ThresholdUnit};
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "etcd-slow-disk",
-    meaning: "over one minute, p99 WAL fsync is 100 ms or more, or p99 backend commit is 250 ms or more (clears below half). Writes to the cluster are slow, and etcd may lose its leader",
+    description: "over one minute, p99 WAL fsync is 100 ms or more, or p99 backend commit is 250 ms or more (clears below half). Writes to the cluster are slow, and etcd may lose its leader",
     title: "the disk of etcd on {node} is slow",
-    next: &[
+    next_steps: &[
         "Find what else uses that disk, on a hypervisor with `iostat -x 5`. Or move etcd to a faster disk.",
         "etcd needs a p99 WAL fsync below 10 ms.",
     ],
-    without_talos: &[],
-    part: Component::Wal,
-    ill: Ill::Slow,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::Wal,
+    failure_mode: FailureMode::Slow,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::EtcdMetrics],
-    timing: Timing::ms(20_000, 20_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdMetrics],
+    timing: DebounceTiming::from_millis(20_000, 20_000),
     thresholds: &[&FSYNC_FROM, &COMMIT_FROM],
     assess,
 };
@@ -39,59 +39,68 @@ pub(crate) static RULE: Rule = Rule {
 pub(crate) static FSYNC_FROM: Threshold = Threshold {
     finding: "etcd-slow-disk",
     name: "fsync-from",
-    usual: 0.1,
-    unit: Unit::Time,
-    least: 0.001,
-    most: 60.0,
-    beside: None,
+    default_value: 0.1,
+    unit: ThresholdUnit::Time,
+    min: 0.001,
+    max: 60.0,
+    constraint: None,
     source: "one heartbeat; etcd's FAQ asks for 10 ms, its mixin alerts at 500 ms",
 };
 
 pub(crate) static COMMIT_FROM: Threshold = Threshold {
     finding: "etcd-slow-disk",
     name: "commit-from",
-    usual: 0.25,
-    unit: Unit::Time,
-    least: 0.001,
-    most: 60.0,
-    beside: None,
+    default_value: 0.25,
+    unit: ThresholdUnit::Time,
+    min: 0.001,
+    max: 60.0,
+    constraint: None,
     source: "etcd's mixin, etcdHighCommitDurations; its FAQ asks for 25 ms",
 };
 
 /// At five times the usual limit etcd's mixin alerts, and one more sync costs the leader its election timeout.
-const GRAVE_TIMES: u32 = 5;
+const SEVERE_FACTOR: u32 = 5;
 /// In percent. Less is normal on a machine that writes.
-const IOWAIT_SHOWN_FROM: f64 = 20.0;
+const MIN_IOWAIT_PERCENT: f64 = 20.0;
 
-fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let window = match view.etcd_window(node) {
         Ok(window) => window,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let (fsync, commit) = (window.fsync(0.99), window.commit(0.99));
-    let slow = |what: &str, took: Option<Duration>, from: &Threshold| {
-        let from = view.time(from);
-        let from_now = if was_open { from / 2 } else { from };
-        took.filter(|took| *took >= from_now).map(|took| format!("{what} p99 {} (limit {})", Human(took), Human(from)))
+    let describe_if_slow = |operation: &str, took: Option<Duration>, limit: &Threshold| {
+        let limit = view.threshold_duration(limit);
+        let current_limit = if was_open { limit / 2 } else { limit };
+        took.filter(|took| *took >= current_limit)
+            .map(|took| format!("{operation} p99 {} (limit {})", HumanDuration(took), HumanDuration(limit)))
     };
     let slow: Vec<_> =
-        [slow("fsync", fsync, &FSYNC_FROM), slow("commit", commit, &COMMIT_FROM)].into_iter().flatten().collect();
+        [describe_if_slow("fsync", fsync, &FSYNC_FROM), describe_if_slow("commit", commit, &COMMIT_FROM)]
+            .into_iter()
+            .flatten()
+            .collect();
     if !slow.is_empty() {
-        let waits = view.world.windows.iowait_percent(node).filter(|percent| *percent >= IOWAIT_SHOWN_FROM);
-        let waits = waits.map(|percent| format!("; the machine waits for its disks {percent:.0} % of the time"));
+        let iowait = view.store.windows.iowait_percent(node).filter(|percent| *percent >= MIN_IOWAIT_PERCENT);
+        let iowait = iowait.map(|percent| format!("; the machine waits for its disks {percent:.0} % of the time"));
         let longest = fsync.max(commit).unwrap_or_default();
-        Verdict::raised(format!("{}, over {}{}", slow.join(", "), Human(window.length), waits.unwrap_or_default()))
-            // A write is counted when it ends.
-            .began(view.look_node(node, ProbeKind::EtcdMetrics).asked_ago(view.now) + longest)
-            .grave(fsync >= Some(view.time(&FSYNC_FROM) * GRAVE_TIMES))
-            .of_leader(view.get::<EtcdStatus>(node).is_ok_and(|says| says.leader == says.member_id))
+        RuleVerdict::raised(format!(
+            "{}, over {}{}",
+            slow.join(", "),
+            HumanDuration(window.length),
+            iowait.unwrap_or_default()
+        ))
+        // A write is counted when it ends.
+        .with_onset_age(view.lookup_node(node, ProbeKind::EtcdMetrics).request_age(view.now) + longest)
+        .with_severe(fsync >= Some(view.threshold_duration(&FSYNC_FROM) * SEVERE_FACTOR))
+        .with_leader_fault(view.get::<EtcdStatus>(node).is_ok_and(|status| status.leader == status.member_id))
     } else if fsync.is_none() && commit.is_none() {
-        Verdict::Unknown(UnknownReason::Lacks(
+        RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::EtcdMetrics,
             reason!("etcd wrote nothing in {window}", window = window.length),
         ))
     } else {
-        Verdict::Clear
+        RuleVerdict::Clear
     }
 }

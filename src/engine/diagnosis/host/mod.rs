@@ -1,14 +1,14 @@
-//! Conditions of the hypervisor hosts and of the nodes' virtual machines. defib judges them only if it can ask a
-//! hypervisor.
+//! Rules for the hypervisor hosts and the nodes' VMs. They are evaluated only if a hypervisor is configured.
 //!
-//! A fault of a host is reported for each node on it, so a shared host shows in every cluster that it carries.
+//! A host's fault is reported for each node on it, so a shared host appears in every cluster that it carries.
 
 pub(crate) mod busy;
+pub(crate) mod consumers;
 pub(super) mod headroom_low;
 pub(crate) mod no_quorum;
 pub(super) mod overcommitted;
 pub(super) mod runs_defib;
-pub(crate) mod steps;
+pub(crate) mod template_values;
 pub(super) mod unreachable;
 pub(super) mod vm_ballooning;
 pub(crate) mod vm_busy;
@@ -23,29 +23,32 @@ pub(super) mod vm_paused;
 pub(super) mod vm_stopped;
 pub(crate) mod vm_unprioritised;
 pub(super) mod voters_share;
-pub(crate) mod who;
 
-use crate::finding::{Subject, Verdict};
-use crate::observation::{ProbeFacts, ProbeKind, VirtualMachine, VmState};
+use crate::finding::{FindingSubject, RuleVerdict};
+use crate::observation::{FromProbeData, ProbeKind, VirtualMachine, VmState};
 use crate::reason::{UnknownReason, reason};
-use crate::view::View;
+use crate::view::ClusterView;
 
 const MIB: u64 = 1 << 20;
 
-/// Judges a node by what its hypervisor reports. Without a report the verdict is unknown.
-fn judged<'a, T: ProbeFacts + 'a>(view: &View<'a>, subject: &Subject, judge: impl FnOnce(&'a T) -> Verdict) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    view.get::<T>(node).map_or_else(Verdict::Unknown, judge)
+/// Evaluates a node by what its hypervisor reports. The verdict is unknown without a report.
+fn assess_with<'a, T: FromProbeData + 'a>(
+    view: &ClusterView<'a>,
+    subject: &FindingSubject,
+    evaluate: impl FnOnce(&'a T) -> RuleVerdict,
+) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    view.get::<T>(node).map_or_else(RuleVerdict::Unknown, evaluate)
 }
 
-/// The verdict on a machine that is not in the state that a rule looks for.
-fn unless_unknown(vm: &VirtualMachine) -> Verdict {
+/// Returns the verdict for a VM that is not in the state that a rule looks for: clear, unless its state is unknown.
+fn clear_unless_unknown(vm: &VirtualMachine) -> RuleVerdict {
     if !matches!(vm.state, VmState::Unlisted | VmState::Unknown(_)) {
-        return Verdict::Clear;
+        return RuleVerdict::Clear;
     }
-    let word = vm.state.to_string();
-    let reason = reason!("{host} reports its state as {word}", host = &vm.host, word);
-    Verdict::Unknown(UnknownReason::Lacks(ProbeKind::HypervisorVm, reason))
+    let state = vm.state.to_string();
+    let reason = reason!("{host} reports its state as {word}", host = &vm.host, word = state);
+    RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason))
 }
 
 #[cfg(test)]

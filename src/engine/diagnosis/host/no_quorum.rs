@@ -1,33 +1,33 @@
-//! The hosts' own cluster has lost its quorum. After hosts have fenced themselves, that keeps every guest off
+//! The hypervisor cluster has lost quorum. After hosts have fenced themselves, that keeps every guest off
 //! (corosync/corosync 705).
 
-use super::judged;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use super::assess_with;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{HypervisorHost, ProbeKind};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "host-no-quorum",
-    meaning: "the Proxmox cluster beneath the node has no quorum. Its VMs run on, but none can be started or changed",
+    description: "the Proxmox cluster beneath the node has no quorum. Its VMs run on, but none can be started or changed",
     title: "the Proxmox cluster beneath {node} has no quorum",
-    next: &["See which hosts are missing, on any host: `pvecm status`. Start them, or repair their network."],
-    without_talos: &[],
-    part: Component::Manager,
-    ill: Ill::Wrong,
-    class: Class::Risk,
+    next_steps: &["See which hosts are missing, on any host: `pvecm status`. Start them, or repair their network."],
+    non_talos_steps: &[],
+    component: Component::HostCluster,
+    failure_mode: FailureMode::Invalid,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::HypervisorHost],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorHost],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    judged(view, subject, |host: &HypervisorHost| match host.no_quorum {
-        true => Verdict::raised(format!("{} starts no VM", host.name)),
-        false => Verdict::Clear,
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    assess_with(view, subject, |host: &HypervisorHost| match host.no_quorum {
+        true => RuleVerdict::raised(format!("{} starts no VM", host.name)),
+        false => RuleVerdict::Clear,
     })
 }

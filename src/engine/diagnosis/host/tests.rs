@@ -1,37 +1,38 @@
-//! A fault of a host that carries machines of two clusters is reported in both, and each cluster names only its own
-//! nodes. The steps for people have the values that defib knows.
+//! Tests that a fault of a host shared by two clusters is reported in both, each naming only its own nodes, and that
+//! the next steps contain the values that defib knows.
 
-use crate::diagnosis::{self, Place};
-use crate::event::Event;
-use crate::fleet::{Fleet, Settings};
+use crate::diagnosis::{self, TemplateVars};
+use crate::event::EngineEvent;
+use crate::fleet::{FleetEngine, FleetSettings};
 use crate::observation::{
-    Facts, GuestUse, HypervisorHost, Needs, Observation, Path, ProbeKind, Seen, Target, VirtualMachine,
+    GuestUsage, HypervisorHost, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement,
+    ProbeTarget, VirtualMachine,
 };
-use crate::saved::Saved;
+use crate::saved::SavedState;
 use crate::settings::ClusterSettings;
-use crate::time::{Now, Tick, UnixMs};
+use crate::time::{ClockReading, MonotonicTime, UnixMs};
 
-fn now(at_ms: u64) -> Now {
-    Now { mono: Tick(at_ms), wall: UnixMs(i64::try_from(at_ms).unwrap()) }
+fn now(at_ms: u64) -> ClockReading {
+    ClockReading { mono: MonotonicTime(at_ms), wall: UnixMs(i64::try_from(at_ms).unwrap()) }
 }
 
-fn settings(clusters: &[&str]) -> Settings {
-    let one = |name: &&str| {
+fn settings(clusters: &[&str]) -> FleetSettings {
+    let cluster = |name: &&str| {
         let nodes = vec![format!("{name}-cp1"), format!("{name}-cp2")];
-        let own = ClusterSettings {
+        let cluster_settings = ClusterSettings {
             nodes,
-            sources: ProbeKind::needing(Needs::Hypervisor).collect(),
+            enabled_probes: ProbeKind::requiring(ProbeRequirement::Hypervisor).collect(),
             ..ClusterSettings::default()
         };
-        ((*name).to_owned(), own)
+        ((*name).to_owned(), cluster_settings)
     };
-    Settings { clusters: clusters.iter().map(one).collect(), ..Settings::default() }
+    FleetSettings { clusters: clusters.iter().map(cluster).collect(), ..FleetSettings::default() }
 }
 
 #[test]
-fn a_busy_host_is_a_finding_of_every_cluster_that_stands_on_it_and_of_no_other() {
+fn busy_host_is_reported_only_in_clusters_that_run_on_it() {
     let (clusters, kind) = (["blue", "green", "red"], ProbeKind::HypervisorHost);
-    let mut fleet = Fleet::restore(&settings(&clusters), &Saved::default(), now(0));
+    let mut fleet = FleetEngine::restore(&settings(&clusters), &SavedState::default(), now(0));
     for at_ms in (0..=60_000).step_by(1_000) {
         for cluster in clusters {
             for (number, node) in ["cp1", "cp2"].into_iter().enumerate() {
@@ -44,87 +45,100 @@ fn a_busy_host_is_a_finding_of_every_cluster_that_stands_on_it_and_of_no_other()
                     memory_used_bytes: Some(32 << 30),
                     ..HypervisorHost::default()
                 };
-                let target = Target::Node(cluster.to_owned(), format!("{cluster}-{node}"));
-                let seen = Seen::Healthy(Facts::HypervisorHost(Box::new(host)));
-                let at = Tick(at_ms);
-                let observation = Observation { target, path: Path::Hypervisor, kind, sent: at, at, seen };
-                fleet.handle(Event::Observed(observation), now(at_ms));
+                let target = ProbeTarget::Node(cluster.to_owned(), format!("{cluster}-{node}"));
+                let outcome = ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(host)));
+                let at = MonotonicTime(at_ms);
+                let observation =
+                    Observation { target, path: ProbePath::Hypervisor, kind, sent_at: at, finished_at: at, outcome };
+                fleet.handle(EngineEvent::Observed(observation), now(at_ms));
             }
         }
         while fleet.poll(now(at_ms)).is_some() {}
     }
-    let told = |cluster: &str| -> Vec<String> {
+    let findings = |cluster: &str| -> Vec<String> {
         let status = fleet.status(&cluster.to_owned()).unwrap();
         status.findings.iter().map(|finding| format!("{}: {}", finding.key, finding.text)).collect()
     };
     let busy = |node: &str| vec![format!("host-busy {node}: pve1 uses 95 % of its CPU (limit 80 %)")];
-    assert_eq!(told("blue"), busy("blue-cp1"));
-    assert_eq!(told("green"), busy("green-cp1"));
-    assert_eq!(told("red"), Vec::<String>::new());
+    assert_eq!(findings("blue"), busy("blue-cp1"));
+    assert_eq!(findings("green"), busy("green-cp1"));
+    assert_eq!(findings("red"), Vec::<String>::new());
 }
 
-/// The steps of these rules about the first node, after both nodes saw their host in these states, a minute each.
-fn steps(states: &[HypervisorHost], rules: &[&str]) -> String {
-    let mut fleet = Fleet::restore(&settings(&["blue"]), &Saved::default(), now(0));
+/// Renders the next steps of these rules for the first node, after both nodes saw their host in each state for a
+/// minute.
+fn render_steps(states: &[HypervisorHost], rules: &[&str]) -> String {
+    let mut fleet = FleetEngine::restore(&settings(&["blue"]), &SavedState::default(), now(0));
     for (host, at_ms) in states.iter().zip((0..).step_by(60_000)) {
         for (node, id) in [("blue-cp1", 101), ("blue-cp2", 102)] {
             let vm = VirtualMachine { id, host: host.name.clone(), ..VirtualMachine::default() };
-            let both = [
-                (ProbeKind::HypervisorHost, Facts::HypervisorHost(Box::new(host.clone()))),
-                (ProbeKind::HypervisorVm, Facts::HypervisorVm(Box::new(vm))),
+            let reports = [
+                (ProbeKind::HypervisorHost, ProbeData::HypervisorHost(Box::new(host.clone()))),
+                (ProbeKind::HypervisorVm, ProbeData::HypervisorVm(Box::new(vm))),
             ];
-            for (kind, facts) in both {
-                let (target, at) = (Target::Node("blue".to_owned(), node.to_owned()), Tick(at_ms));
-                let seen =
-                    Observation { target, path: Path::Hypervisor, kind, sent: at, at, seen: Seen::Healthy(facts) };
-                fleet.handle(Event::Observed(seen), now(at_ms));
+            for (kind, facts) in reports {
+                let (target, at) = (ProbeTarget::Node("blue".to_owned(), node.to_owned()), MonotonicTime(at_ms));
+                let observation = Observation {
+                    target,
+                    path: ProbePath::Hypervisor,
+                    kind,
+                    sent_at: at,
+                    finished_at: at,
+                    outcome: ProbeOutcome::Healthy(facts),
+                };
+                fleet.handle(EngineEvent::Observed(observation), now(at_ms));
             }
         }
         while fleet.poll(now(at_ms)).is_some() {}
     }
-    let figures = &fleet.status(&"blue".to_owned()).unwrap().figures["blue-cp1"];
-    let (vm, neighbour, values) = (figures.vm, figures.neighbour, Some(&figures.values));
-    let place = Place { node: Some("blue-cp1"), vm, neighbour, values, ..Place::default() };
-    let steps = rules.iter().flat_map(|name| diagnosis::rule(name).unwrap().next);
-    steps.map(|step| place.fill(step) + "\n").collect()
+    let metrics = &fleet.status(&"blue".to_owned()).unwrap().node_metrics["blue-cp1"];
+    let (vm, neighbour, values) = (metrics.vm_id, metrics.busiest_guest_id, Some(&metrics.template_vars));
+    let vars = TemplateVars { node: Some("blue-cp1"), vm, neighbour, values, ..TemplateVars::default() };
+    let steps = rules.iter().flat_map(|name| diagnosis::find_rule(name).unwrap().next_steps);
+    steps.map(|step| vars.render(step) + "\n").collect()
 }
 
 fn host(cpu_percent: f64, guest: u64, cpus_used: f64) -> HypervisorHost {
     HypervisorHost {
         name: "pve1".to_owned(),
         cpu_percent: Some(cpu_percent),
-        guests: vec![GuestUse { id: guest, cpus_used, can_be_limited: true, ..GuestUse::default() }],
-        others: vec!["pve3".to_owned(), "pve2".to_owned()],
+        guests: vec![GuestUsage { id: guest, cpus_used, can_be_limited: true, ..GuestUsage::default() }],
+        other_hosts: vec!["pve3".to_owned(), "pve2".to_owned()],
         ..HypervisorHost::default()
     }
 }
 
 #[test]
-fn steps_have_their_numbers_and_their_host_also_when_the_host_is_calm_again() {
-    let busy = HypervisorHost { scanned_pool: Some("tank".to_owned()), ..host(99.0, 201, 9.5) };
+fn steps_name_vm_ids_and_host_even_after_the_load_ends() {
+    let busy = HypervisorHost { scrubbing_pool: Some("tank".to_owned()), ..host(99.0, 201, 9.5) };
     let rules = ["host-starved", "host-busy", "voters-share-host"];
-    let then = steps(std::slice::from_ref(&busy), &rules);
-    assert!(then.contains("Pause the scrub on pve1: `zpool scrub -p tank`."), "{then}");
-    let calm = steps(&[busy, host(20.0, 202, 0.8)], &rules);
-    assert!(calm.contains("at another hour.\n"), "{calm}");
-    for said in [then, calm] {
-        for typed in ["on pve1: `qm set 201 --cpulimit 4`", "`qm migrate 201 pve3 ", "On pve1: `qm migrate 102 pve3 "] {
-            assert!(said.contains(typed), "{said}");
+    let while_busy = render_steps(std::slice::from_ref(&busy), &rules);
+    assert!(while_busy.contains("Pause the scrub on pve1: `zpool scrub -p tank`."), "{while_busy}");
+    let after_busy = render_steps(&[busy, host(20.0, 202, 0.8)], &rules);
+    assert!(after_busy.contains("at another hour.\n"), "{after_busy}");
+    for text in [while_busy, after_busy] {
+        for command in ["on pve1: `qm set 201 --cpulimit 4`", "`qm migrate 201 pve3 ", "On pve1: `qm migrate 102 pve3 "]
+        {
+            assert!(text.contains(command), "{text}");
         }
     }
 }
 
 #[test]
-fn a_name_that_a_shell_would_read_stays_out_of_a_command() {
-    let odd = Some("a; reboot".to_owned());
-    let host = HypervisorHost { others: Vec::from_iter(odd.clone()), scanned_pool: odd, ..host(99.0, 201, 9.5) };
-    let said = steps(&[host], &["host-starved", "host-busy"]);
-    assert!(said.contains("-p POOL`") && said.contains(" 201 HOST ") && !said.contains("reboot"), "{said}");
+fn shell_metacharacters_stay_out_of_commands() {
+    let unsafe_name = Some("a; reboot".to_owned());
+    let host = HypervisorHost {
+        other_hosts: Vec::from_iter(unsafe_name.clone()),
+        scrubbing_pool: unsafe_name,
+        ..host(99.0, 201, 9.5)
+    };
+    let text = render_steps(&[host], &["host-starved", "host-busy"]);
+    assert!(text.contains("-p POOL`") && text.contains(" 201 HOST ") && !text.contains("reboot"), "{text}");
 }
 
 #[test]
 fn every_step_with_a_command_for_one_vm_says_on_which_host() {
-    let steps = diagnosis::ALL.iter().flat_map(|rule| rule.next);
-    let for_one = |step: &&&str| step.replace("`qm list", "").contains("`qm ") || step.contains("{prioritise");
-    assert_eq!(steps.filter(for_one).filter(|step| !step.contains("-host}")).collect::<Vec<_>>(), [&""; 0]);
+    let steps = diagnosis::ALL_RULES.iter().flat_map(|rule| rule.next_steps);
+    let targets_one_vm = |step: &&&str| step.replace("`qm list", "").contains("`qm ") || step.contains("{prioritise");
+    assert_eq!(steps.filter(targets_one_vm).filter(|step| !step.contains("-host}")).collect::<Vec<_>>(), [&""; 0]);
 }

@@ -4,40 +4,40 @@
 //! incident A of 2026-02 its operators pinned the memory of these machines. A `balloon` as large as the memory lets the
 //! host take nothing.
 
-use super::{MIB, judged};
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use super::{MIB, assess_with};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-ballooning",
-    meaning: "the host may take memory back from the node's VM when others need it (ballooning). The API server or etcd may then run out of memory",
+    description: "the host may take memory back from the node's VM when others need it (ballooning). The API server or etcd may then run out of memory",
     title: "the hypervisor may take memory back from {node}",
-    next: &[
+    next_steps: &[
         "Turn ballooning off, on {own-host}: `qm set {vm} --balloon 0`. It counts from the next start of the VM.",
         "Restart one node, on {own-host}: `qm reboot {vm}`. Go on with the next one only when etcd works on this one again.",
         "If Terraform or Pulumi manages the VM, turn off ballooning there, too.",
     ],
-    without_talos: &[],
-    part: Component::Balloon,
-    ill: Ill::Apart,
-    class: Class::Advice,
+    non_talos_steps: &[],
+    component: Component::Balloon,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Advice,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::HypervisorVm],
-    timing: Timing::ms(30_000, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorVm],
+    timing: DebounceTiming::from_millis(30_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    judged(view, subject, |vm: &VirtualMachine| match (vm.memory_least_bytes, vm.memory_bytes) {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    assess_with(view, subject, |vm: &VirtualMachine| match (vm.balloon_min_bytes, vm.memory_bytes) {
         (Some(least), Some(memory)) if least < memory => {
             let (host, taken, memory) = (&vm.host, (memory - least) / MIB, memory / MIB);
-            Verdict::raised(format!("{host} may take back {taken} of {memory} MiB"))
+            RuleVerdict::raised(format!("{host} may take back {taken} of {memory} MiB"))
         }
-        _ => Verdict::Clear,
+        _ => RuleVerdict::Clear,
     })
 }

@@ -1,41 +1,40 @@
-//! Somebody works on a node's virtual machine: a backup, a migration, a snapshot, or the HA manager.
+//! A node's VM is under maintenance: a backup, a migration, a snapshot or an HA manager operation.
 //!
-//! The work may stall the guest while it lasts (a backup freezes its filesystems). defib does nothing to the machine
-//! meanwhile.
+//! The task may stall the guest (a backup freezes its filesystems). defib does not touch the VM meanwhile.
 
 use std::time::Duration;
 
-use super::judged;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use super::assess_with;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-busy",
-    meaning: "the VM is locked by a backup or migration, or another task of the hypervisor works on it or on its whole host. The node may pause meanwhile, and defib does not touch it",
+    description: "the VM is locked by a backup or migration, or another task of the hypervisor works on it or on its whole host. The node may pause meanwhile, and defib does not touch it",
     title: "the virtual machine of {node} is locked by a backup, a migration or another task",
-    next: &["Wait until the task ends. If none runs any more, remove the lock on {own-host}: `qm unlock {vm}`."],
-    without_talos: &[],
-    part: Component::Task,
-    ill: Ill::Short,
-    class: Class::Risk,
+    next_steps: &["Wait until the task ends. If none runs any more, remove the lock on {own-host}: `qm unlock {vm}`."],
+    non_talos_steps: &[],
+    component: Component::HostTask,
+    failure_mode: FailureMode::Exhausted,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::HypervisorVm],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorVm],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-/// A task has begun at some time since defib last asked, and stalls the guest at once.
-const ASKED_EVERY: Duration = Duration::from_secs(10);
+/// A task may have begun at any time since the last probe, and stalls the guest immediately.
+const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    judged(view, subject, |vm: &VirtualMachine| {
-        vm.work()
-            .next()
-            .map_or(Verdict::Clear, |what| Verdict::raised(format!("on {}: {what}", vm.host)).began(ASKED_EVERY))
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    assess_with(view, subject, |vm: &VirtualMachine| {
+        vm.active_operations().next().map_or(RuleVerdict::Clear, |task| {
+            RuleVerdict::raised(format!("on {}: {task}", vm.host)).with_onset_age(PROBE_INTERVAL)
+        })
     })
 }

@@ -1,36 +1,38 @@
 //! A node whose guest crashed, so that QEMU halted it. The guest itself reported the crash, or its watchdog, or QEMU
 //! had an internal error.
 //!
-//! A resume would let such a machine go on where it crashed, so only a new start helps. That is left to an operator,
-//! because there may be something to read on its console first.
+//! A resume would continue from the crash, so only a restart helps. That is left to an operator, who may want to read
+//! the console first.
 
-use super::{judged, unless_unknown};
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use super::{assess_with, clear_unless_unknown};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine, VmState};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-crashed",
-    meaning: "the node's virtual machine crashed, and QEMU halted it (`guest-panicked`, `internal-error` or `watchdog`). It does nothing until somebody restarts it",
+    description: "the node's virtual machine crashed, and QEMU halted it (`guest-panicked`, `internal-error` or `watchdog`). It does nothing until somebody restarts it",
     title: "the virtual machine of {node} has crashed",
-    next: &["Read the last lines on its console. Then restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`."],
-    without_talos: &[],
-    part: Component::Vm,
-    ill: Ill::Wrong,
-    class: Class::Degraded(Loss::Api),
+    next_steps: &[
+        "Read the last lines on its console. Then restart it on {own-host}: `qm stop {vm}`, then `qm start {vm}`.",
+    ],
+    non_talos_steps: &[],
+    component: Component::Vm,
+    failure_mode: FailureMode::Invalid,
+    class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::HypervisorVm],
-    timing: Timing::ms(0, 5_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorVm],
+    timing: DebounceTiming::from_millis(0, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    judged(view, subject, |vm: &VirtualMachine| match &vm.state {
-        VmState::Crashed(_) => Verdict::raised(format!("{} on {}", vm.state, vm.host)),
-        _ => unless_unknown(vm),
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    assess_with(view, subject, |vm: &VirtualMachine| match &vm.state {
+        VmState::Crashed(_) => RuleVerdict::raised(format!("{} on {}", vm.state, vm.host)),
+        _ => clear_unless_unknown(vm),
     })
 }

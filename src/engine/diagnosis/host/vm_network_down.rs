@@ -1,60 +1,63 @@
-//! A virtual machine that works, as its host reports, and that answers on no port. So its power is not the cause.
+//! A VM that runs normally according to its host but responds on no port, so power is not the cause.
 //!
-//! A network plugin can end the network of its node, and a roll-out then does so on one node after the other
-//! (cilium/cilium 46010). A guest that has crashed uses no processor time, or all of it.
+//! A network plugin can break its node's network, and a rollout then does so on one node after another (cilium/cilium
+//! 46010). A crashed guest uses either no CPU or all of it.
 
-use super::judged;
-use crate::diagnosis::machine::host_starved::lack;
+use super::assess_with;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::machine::host_starved::cpu_starvation;
 use crate::diagnosis::machine::unreachable;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, VirtualMachine, VmState};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-network-down",
-    meaning: "the node answers on no port for 90 s, although its VM runs and uses its processors as usual. The network in the VM or around it is broken",
+    description: "the node answers on no port for 90 s, although its VM runs and uses its processors as usual. The network in the VM or around it is broken",
     title: "the virtual machine of {node} works, but its network does not",
-    next: &[
+    next_steps: &[
         "If a network plugin or a network setting is being rolled out, stop that roll-out.",
         "Look at the VM's console for its address and its link. Check its bridge, VLAN and firewall on {own-host}: `qm config {vm}`.",
     ],
-    without_talos: &[],
-    part: Component::VmNetwork,
-    ill: Ill::Wrong,
-    class: Class::Degraded(Loss::Api),
+    non_talos_steps: &[],
+    component: Component::VmNetwork,
+    failure_mode: FailureMode::Invalid,
+    class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::HypervisorVm, ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorVm, ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver],
     // A VM that reboots looks the same for up to a minute.
-    timing: Timing::ms(90_000, 2_000),
+    timing: DebounceTiming::from_millis(90_000, 2_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     // A machine that shuts down closes its ports before it leaves the network.
-    let closed_first = view.world.lapses.of(node).is_some_and(|lapse| lapse.closed_at > lapse.worked_at);
+    let closed_first =
+        view.store.apiserver_failures.get(node).is_some_and(|failure| failure.port_closed_at > failure.last_ready_at);
     match (unreachable::RULE.assess)(view, subject, was_open) {
-        Verdict::Raised(_) if view.last_stage(node).map_or(!closed_first, |stage| stage == "running") => {}
-        Verdict::Unknown(why) if was_open => return Verdict::Unknown(why),
-        _ => return Verdict::Clear,
+        RuleVerdict::Raised(_) if view.last_stage(node).map_or(!closed_first, |stage| stage == "running") => {}
+        RuleVerdict::Unknown(reason) if was_open => return RuleVerdict::Unknown(reason),
+        _ => return RuleVerdict::Clear,
     }
-    judged(view, subject, |vm: &VirtualMachine| {
-        let works = vm.state == VmState::Running && vm.ill().is_none() && vm.answers != Some(false);
-        match vm.cpu().filter(|_| works && vm.work().next().is_none() && !is_starved(view, node)) {
-            Some(_) if view.seen_once => {
-                Verdict::Unknown(reason!("its VM works; one look cannot tell whether it reboots").into())
+    assess_with(view, subject, |vm: &VirtualMachine| {
+        let works = vm.state == VmState::Running && vm.describe_problem().is_none() && vm.qmp_responds != Some(false);
+        match vm.cpu_usage().filter(|_| works && vm.active_operations().next().is_none() && !is_starved(view, node)) {
+            Some(_) if view.one_shot => {
+                RuleVerdict::Unknown(reason!("its VM works; one look cannot tell whether it reboots").into())
             }
-            Some(cpu) => Verdict::raised(format!("VM {} runs on {} at {cpu:.0} % of its processors", vm.id, vm.host)),
-            None => Verdict::Clear,
+            Some(cpu) => {
+                RuleVerdict::raised(format!("VM {} runs on {} at {cpu:.0} % of its processors", vm.id, vm.host))
+            }
+            None => RuleVerdict::Clear,
         }
     })
 }
 
-fn is_starved(view: &View<'_>, node: &NodeName) -> bool {
-    lack(view, node).is_ok_and(|lack| lack.is_much(view))
+fn is_starved(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    cpu_starvation(view, node).is_ok_and(|starvation| starvation.exceeds_threshold(view))
 }

@@ -5,55 +5,60 @@
 //! counts (100, or 1024 under cgroup v1). In incident A of 2026-02 the control planes had 100 like all others. They
 //! were given 1024, and the workers kept 100.
 
-use super::judged;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use super::assess_with;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, VirtualMachine};
 use crate::reason::{UnknownReason, reason};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vm-unprioritised",
-    meaning: "another VM on the host has as large a CPU share (cpuunits) as the node's VM. When the host is busy, the control plane gets no more CPU time than that VM",
+    description: "another VM on the host has as large a CPU share (cpuunits) as the node's VM. When the host is busy, the control plane gets no more CPU time than that VM",
     title: "the virtual machine of {node} has no CPU priority on its host",
-    next: &[
+    next_steps: &[
         "Give it a larger share, on {own-host}: `qm set {vm} --cpuunits 1024`. Set worker VMs there to 100, such as: `qm set {guest} --cpuunits 100`.",
         "If Terraform or Pulumi manages the VM, change `cpu.units` there, too.",
     ],
-    without_talos: &[],
-    part: Component::Vm,
-    ill: Ill::Apart,
-    class: Class::Advice,
+    non_talos_steps: &[],
+    component: Component::Vm,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Advice,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::HypervisorVm],
-    timing: Timing::ms(30_000, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::HypervisorVm],
+    timing: DebounceTiming::from_millis(30_000, 0),
     thresholds: &[],
     assess,
 };
 
-/// The share to compare with, and whose it is: the largest of the other guests, or else the default.
-fn other(vm: &VirtualMachine) -> Option<(u64, &'static str)> {
-    let beside = vm.cpu_units_beside.map(|units| (units, "another VM there has"));
-    beside.or(vm.cpu_units_default.map(|units| (units, "the default is")))
+/// Returns the CPU share to compare with and its label: the largest of the other guests, or else the default.
+fn competing_share(vm: &VirtualMachine) -> Option<(u64, &'static str)> {
+    let largest = vm.neighbour_cpu_units.map(|units| (units, "another VM there has"));
+    largest.or(vm.cpu_units_default.map(|units| (units, "the default is")))
 }
 
-/// It gets more of its host's CPU time than any other machine there, as far as the host reports that.
+/// Whether the VM has a larger CPU share than any other guest on its host, as far as the host reports.
 pub(crate) fn has_priority(vm: &VirtualMachine) -> bool {
-    vm.cpu_limit.is_none() && vm.cpu_units.zip(other(vm)).is_some_and(|(own, (other, _))| own > other)
+    vm.cpu_limit.is_none()
+        && vm.cpu_units.zip(competing_share(vm)).is_some_and(|(units, (competing, _))| units > competing)
 }
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    judged(view, subject, |vm: &VirtualMachine| {
-        let Some((own, (other, whose))) = vm.cpu_units.zip(other(vm)) else {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    assess_with(view, subject, |vm: &VirtualMachine| {
+        let Some((units, (competing, label))) = vm.cpu_units.zip(competing_share(vm)) else {
             let reason = reason!("{host} does not report its share", host = &vm.host);
-            return Verdict::Unknown(UnknownReason::Lacks(ProbeKind::HypervisorVm, reason));
+            return RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::HypervisorVm, reason));
         };
-        if own > other {
-            return Verdict::Clear;
+        if units > competing {
+            return RuleVerdict::Clear;
         }
         let limit = vm.cpu_limit.map(|limit| format!("; its cpulimit {limit} holds it back, whatever its share"));
-        Verdict::raised(format!("cpuunits {own} on {}, and {whose} {other}{}", vm.host, limit.unwrap_or_default()))
+        RuleVerdict::raised(format!(
+            "cpuunits {units} on {}, and {label} {competing}{}",
+            vm.host,
+            limit.unwrap_or_default()
+        ))
     })
 }

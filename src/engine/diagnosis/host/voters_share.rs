@@ -4,49 +4,50 @@
 
 use std::collections::BTreeMap;
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{EtcdStatus, ProbeKind, VirtualMachine};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "voters-share-host",
-    meaning: "so many members of etcd run on one host that etcd loses quorum if this host fails",
+    description: "so many members of etcd run on one host that etcd loses quorum if this host fails",
     title: "etcd loses quorum if one hypervisor host fails",
-    next: &[
+    next_steps: &[
         "While all members of etcd work, move one control-plane VM to another host. On {voter-host}: `qm migrate {voter} {free-host} --online --with-local-disks`.",
     ],
-    without_talos: &[],
-    part: Component::Host,
-    ill: Ill::Apart,
-    class: Class::Advice,
+    non_talos_steps: &[],
+    component: Component::Host,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Advice,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::HypervisorVm],
-    timing: Timing::ms(30_000, 30_000),
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::HypervisorVm],
+    timing: DebounceTiming::from_millis(30_000, 30_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    let mut on: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    let mut by_host: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     let mut unknown = None;
     for node in view.nodes().iter().filter(|node| !view.get::<EtcdStatus>(node).is_ok_and(|status| status.learner)) {
         match view.get::<VirtualMachine>(node) {
-            Ok(vm) => on.entry(&vm.host).or_default().push(format!("{node} (VM {})", vm.id)),
-            Err(why) => unknown = unknown.or(Some(why.of(node))),
+            Ok(vm) => by_host.entry(&vm.host).or_default().push(format!("{node} (VM {})", vm.id)),
+            Err(reason) => unknown = unknown.or(Some(reason.on_node(node))),
         }
     }
-    let (voters, quorum) = (view.voters(), view.quorum());
-    let fatal = |(_, nodes): &(&&str, &Vec<String>)| nodes.len() > 1 && voters - nodes.len().min(voters) < quorum;
-    let host = on.iter().filter(fatal).max_by_key(|(_, nodes)| nodes.len());
+    let (voters, quorum) = (view.voter_count(), view.quorum());
+    let breaks_quorum =
+        |(_, nodes): &(&&str, &Vec<String>)| nodes.len() > 1 && voters - nodes.len().min(voters) < quorum;
+    let host = by_host.iter().filter(breaks_quorum).max_by_key(|(_, nodes)| nodes.len());
     match (host, unknown) {
         (Some((host, nodes)), _) => {
-            let (all, here) = (nodes.join(", "), nodes.len());
-            Verdict::raised(format!("{here} of {voters} voters are on {host}: {all}; quorum needs {quorum}"))
+            let (names, count) = (nodes.join(", "), nodes.len());
+            RuleVerdict::raised(format!("{count} of {voters} voters are on {host}: {names}; quorum needs {quorum}"))
         }
-        (None, Some(why)) => Verdict::Unknown(why),
-        (None, None) => Verdict::Clear,
+        (None, Some(reason)) => RuleVerdict::Unknown(reason),
+        (None, None) => RuleVerdict::Clear,
     }
 }

@@ -1,61 +1,61 @@
 //! A kubelet that waits for minutes before it starts a crashed container again, although Kubernetes can cap that wait.
 //!
-//! The wait doubles from 10 s to 5 m, and goes on after the cause of the crash is gone. `restart-kubelet` cuts it
-//! short. Since Kubernetes 1.35 one setting of the kubelet does the same without any help
-//! (`KubeletCrashLoopBackOffMax`, beta), and Talos passes it on from `machine.kubelet.extraConfig`. Left out: asking
-//! the kubelet for its configuration, which needs a right to proxy to nodes.
+//! The back-off doubles from 10 s to 5 m, and continues after the cause of the crash is gone. `restart-kubelet` resets
+//! it. Since Kubernetes 1.35 a kubelet setting caps it (`KubeletCrashLoopBackOffMax`, beta), and Talos passes that on
+//! from `machine.kubelet.extraConfig`. Does not read the kubelet's configuration, which requires permission to proxy to
+//! nodes.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{KubeletLog, ProbeKind};
-use crate::threshold::{Threshold, Unit};
-use crate::time::Human;
-use crate::view::View;
+use crate::threshold::{Threshold, ThresholdUnit};
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "back-off-uncapped",
-    meaning: "a kubelet waited for more than a minute before it started the API server's container again; since Kubernetes 1.35 a setting caps that wait",
+    description: "a kubelet waited for more than a minute before it started the API server's container again; since Kubernetes 1.35 a setting caps that wait",
     title: "kubelets may wait up to 5 minutes before they restart a crashed API server",
-    next: &[
+    next_steps: &[
         "Kubernetes 1.35 or newer: set `crashLoopBackOff: { maxContainerRestartPeriod: 60s }` in the kubelet's configuration.",
         "On Talos it belongs under `machine.kubelet.extraConfig`. If the configuration has a document `KubeletConfig` (1.14 and newer), under `config` there.",
     ],
-    without_talos: &[],
-    part: Component::Kubelet,
-    ill: Ill::Apart,
-    class: Class::Advice,
+    non_talos_steps: &[],
+    component: Component::Kubelet,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Advice,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::TalosKubeletLog],
-    // Every crash loop begins with short waits, so the finding stays open for long.
-    timing: Timing::ms(0, 600_000),
-    thresholds: &[&WAIT],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::TalosKubeletLog],
+    // Every crash loop begins with short back-offs, so the finding closes slowly.
+    timing: DebounceTiming::from_millis(0, 600_000),
+    thresholds: &[&MAX_BACK_OFF],
     assess,
 };
 
-pub(crate) static WAIT: Threshold = Threshold {
+pub(crate) static MAX_BACK_OFF: Threshold = Threshold {
     finding: "back-off-uncapped",
     name: "wait",
-    usual: 60.0,
-    unit: Unit::Time,
-    least: 1.0,
-    most: 299.0,
-    beside: None,
+    default_value: 60.0,
+    unit: ThresholdUnit::Time,
+    min: 1.0,
+    max: 299.0,
+    constraint: None,
     source: "an API server that starts again within a minute needs no restart of its kubelet",
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    let limit = view.time(&WAIT);
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    let limit = view.threshold_duration(&MAX_BACK_OFF);
     let mut unknown = None;
     for node in view.nodes() {
         match view.get::<KubeletLog>(node) {
-            Ok(KubeletLog { back_off: Some(wait), .. }) if wait.length > limit => {
-                return Verdict::raised(format!("the kubelet of {node} waited {}", Human(wait.length)));
+            Ok(KubeletLog { back_off: Some(back_off), .. }) if back_off.length > limit => {
+                return RuleVerdict::raised(format!("the kubelet of {node} waited {}", HumanDuration(back_off.length)));
             }
             Ok(_) => {}
-            Err(why) => unknown = Some(why.of(node)),
+            Err(reason) => unknown = Some(reason.on_node(node)),
         }
     }
-    unknown.map_or(Verdict::Clear, Verdict::Unknown)
+    unknown.map_or(RuleVerdict::Clear, RuleVerdict::Unknown)
 }

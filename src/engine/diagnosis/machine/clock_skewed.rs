@@ -6,31 +6,31 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, ProbeKind, TalosMachine};
 use crate::reason::{UnknownReason, reason};
-use crate::threshold::{Side, Threshold, Unit};
-use crate::time::{Human, Tick};
-use crate::view::View;
+use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::time::{HumanDuration, MonotonicTime};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "clock-skewed",
-    meaning: "the machine's clock is at least 1 s off defib's clock, measurement error excluded (clears below 0.5 s)",
+    description: "the machine's clock is at least 1 s off defib's clock, measurement error excluded (clears below 0.5 s)",
     title: "the clock of {node} is wrong",
-    next: &[
+    next_steps: &[
         "Compare it with its time server: `talosctl -n {address} time`.",
         "If all nodes are off by the same time, check their time server, and defib's host: `date`.",
     ],
-    without_talos: &[],
-    part: Component::Clock,
-    ill: Ill::Short,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::Clock,
+    failure_mode: FailureMode::Exhausted,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosMachine],
-    timing: Timing::ms(15_000, 15_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosMachine],
+    timing: DebounceTiming::from_millis(15_000, 15_000),
     thresholds: &[&RAISED_FROM, &CLEAR_BELOW],
     assess,
 };
@@ -38,64 +38,70 @@ pub(crate) static RULE: Rule = Rule {
 pub(crate) static RAISED_FROM: Threshold = Threshold {
     finding: "clock-skewed",
     name: "raised-from",
-    usual: 1.0,
-    unit: Unit::Time,
-    least: 0.05,
-    most: 3_600.0,
-    beside: None,
+    default_value: 1.0,
+    unit: ThresholdUnit::Time,
+    min: 0.05,
+    max: 3_600.0,
+    constraint: None,
     source: "where etcd warns of a peer's clock (rafthttp)",
 };
 
 pub(crate) static CLEAR_BELOW: Threshold = Threshold {
     finding: "clock-skewed",
     name: "clear-below",
-    usual: 0.5,
-    unit: Unit::Time,
-    least: 0.0,
-    most: 3_600.0,
-    beside: Some(Side::AtMost(&RAISED_FROM)),
+    default_value: 0.5,
+    unit: ThresholdUnit::Time,
+    min: 0.0,
+    max: 3_600.0,
+    constraint: Some(ThresholdConstraint::AtMost(&RAISED_FROM)),
     source: "half of the limit that opens it",
 };
 
-/// Certificates are valid from some minutes or an hour before they were made. A clock that is off by more refuses them.
-const BREAKS_CERTIFICATES: Duration = Duration::from_secs(3_600);
-/// defib asks for a node's clock every 30 s.
-const SEEN_WITHIN: Duration = Duration::from_secs(60);
+/// Certificates are backdated by minutes to an hour. A node with a larger clock skew rejects them.
+const CERTIFICATE_SKEW_LIMIT: Duration = Duration::from_secs(3_600);
+/// defib reads a node's clock every 30 s.
+const JUMP_DETECTION_WINDOW: Duration = Duration::from_secs(60);
 
-fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let machine = match view.get::<TalosMachine>(node) {
         Ok(machine) => machine,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
     let Some(offset) = machine.clock_offset_ms else {
-        return Verdict::Unknown(UnknownReason::Lacks(
+        return RuleVerdict::Unknown(UnknownReason::MissingData(
             ProbeKind::TalosMachine,
             reason!("Talos did not report its time"),
         ));
     };
-    let sure = offset.unsigned_abs().saturating_sub(machine.clock_uncertainty_ms);
-    let ms = |threshold: &Threshold| u64::try_from(view.time(threshold).as_millis()).unwrap_or(u64::MAX);
-    let limit_ms = ms(&RAISED_FROM);
-    if sure < if was_open { ms(&CLEAR_BELOW) } else { limit_ms } {
-        return Verdict::Clear;
+    let min_skew_ms = offset.unsigned_abs().saturating_sub(machine.clock_uncertainty_ms);
+    let threshold_ms =
+        |threshold: &Threshold| u64::try_from(view.threshold_duration(threshold).as_millis()).unwrap_or(u64::MAX);
+    let limit_ms = threshold_ms(&RAISED_FROM);
+    if min_skew_ms < if was_open { threshold_ms(&CLEAR_BELOW) } else { limit_ms } {
+        return RuleVerdict::Clear;
     }
-    let others = || view.nodes().iter().filter(|other| *other != node);
-    let offset_of = |other| view.get::<TalosMachine>(other).ok().and_then(|machine| machine.clock_offset_ms);
-    let alike = |other| offset_of(other).is_some_and(|theirs| theirs.abs_diff(offset) < limit_ms);
-    let agree = others().count() > 0 && others().all(alike);
-    let (ours, whose) = if agree { whose_clock(view, node) } else { (false, "") };
-    let way = if offset < 0 { "behind" } else { "ahead of" };
-    let by = Human(Duration::from_millis(offset.unsigned_abs()));
-    Verdict::raised(format!("{by} {way} defib's clock (limit {}){whose}", Human(view.time(&RAISED_FROM))))
-        .slight(ours || by.0 < BREAKS_CERTIFICATES)
+    let peers = || view.nodes().iter().filter(|peer| *peer != node);
+    let peer_offset = |peer| view.get::<TalosMachine>(peer).ok().and_then(|machine| machine.clock_offset_ms);
+    let has_same_offset = |peer| peer_offset(peer).is_some_and(|peer_ms| peer_ms.abs_diff(offset) < limit_ms);
+    let all_agree = peers().count() > 0 && peers().all(has_same_offset);
+    let (is_local_fault, explanation) = if all_agree { attribute_skew(view, node) } else { (false, "") };
+    let direction = if offset < 0 { "behind" } else { "ahead of" };
+    let skew = HumanDuration(Duration::from_millis(offset.unsigned_abs()));
+    RuleVerdict::raised(format!(
+        "{skew} {direction} defib's clock (limit {}){explanation}",
+        HumanDuration(view.threshold_duration(&RAISED_FROM))
+    ))
+    .with_minor(is_local_fault || skew.0 < CERTIFICATE_SKEW_LIMIT)
 }
 
-/// All nodes agree against defib: whether defib's own clock is the wrong one, and that in words.
-fn whose_clock(view: &View<'_>, node: &NodeName) -> (bool, &'static str) {
-    let own = |at: Tick| view.world.own_clock.jumped.is_some_and(|own| at.since(own) <= SEEN_WITHIN);
-    match view.world.windows.clock_jumped(node) {
-        Some(at) if !own(at) => {
+/// For an offset shared by all nodes, returns whether defib's clock is the wrong one, and an explanation.
+fn attribute_skew(view: &ClusterView<'_>, node: &NodeName) -> (bool, &'static str) {
+    let jumped_locally = |at: MonotonicTime| {
+        view.store.own_clock.jumped_at.is_some_and(|jumped_locally| at.since(jumped_locally) <= JUMP_DETECTION_WINDOW)
+    };
+    match view.store.windows.last_clock_jump(node) {
+        Some(at) if !jumped_locally(at) => {
             (false, "; the clocks of all nodes jumped, and defib's did not: their time server is wrong")
         }
         Some(_) => (true, "; all nodes agree, and defib's own clock jumped"),

@@ -1,31 +1,34 @@
 //! A kernel that no longer trusts its clock source.
 //!
-//! Its clock may have been wrong before, and reading another source takes more time. On a virtual machine, the
-//! hypervisor is the cause: it stopped the machine for a while, or moved it.
+//! The clock may have been wrong before, and the fallback source is slower to read. On a virtual machine the cause is
+//! the hypervisor, which paused or migrated the VM.
 
 use std::time::Duration;
 
-use super::kernel_stalled::logged;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope};
-use crate::latch::Timing;
-use crate::observation::{ProbeKind, Stalled};
+use super::kernel_stalled::assess_kernel_log;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleScope, Severity};
+use crate::observation::{ProbeKind, StallKind};
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "clock-source-unstable",
-    meaning: "the kernel marked its clock source (usually TSC) unstable within the last hour. Time on this node may jump",
+    description: "the kernel marked its clock source (usually TSC) unstable within the last hour. Time on this node may jump",
     title: "the clock source of {node} is unstable",
-    next: &["Check the clock: `talosctl -n {address} time`.", "See whether the hypervisor paused or moved the VM."],
-    without_talos: &[],
-    part: Component::Clock,
-    ill: Ill::Apart,
-    class: Class::Risk,
+    next_steps: &[
+        "Check the clock: `talosctl -n {address} time`.",
+        "See whether the hypervisor paused or moved the VM.",
+    ],
+    non_talos_steps: &[],
+    component: Component::Clock,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosDmesg],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosDmesg],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
-    assess: |view, subject, _| logged(view, subject, &[Stalled::ClockSource], WITHIN),
+    assess: |view, subject, _| assess_kernel_log(view, subject, &[StallKind::ClockSource], LOG_WINDOW),
 };
 
-const WITHIN: Duration = Duration::from_secs(3_600);
+const LOG_WINDOW: Duration = Duration::from_secs(3_600);

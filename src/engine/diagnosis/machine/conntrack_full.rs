@@ -1,32 +1,32 @@
-//! A kernel whose table of connections is full. It drops new connections, while old ones go on.
+//! A full conntrack table. The kernel drops new connections, while established ones keep working.
 
 use std::time::Duration;
 
-use super::kernel_stalled::logged;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope};
-use crate::latch::Timing;
-use crate::observation::{ProbeKind, Stalled};
+use super::kernel_stalled::assess_kernel_log;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleScope, Severity};
+use crate::observation::{ProbeKind, StallKind};
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "conntrack-full",
-    meaning: "the kernel reported within the last 10 minutes that its connection table is full. New connections to this node fail",
+    description: "the kernel reported within the last 10 minutes that its connection table is full. New connections to this node fail",
     title: "the connection table of {node} is full",
-    next: &[
+    next_steps: &[
         "See how full it is: `talosctl -n {address} read /proc/sys/net/netfilter/nf_conntrack_count`.",
         "Stop what opens so many connections, or raise `net.netfilter.nf_conntrack_max` under `machine.sysctls`.",
     ],
-    without_talos: &[],
-    part: Component::Network,
-    ill: Ill::Short,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::Network,
+    failure_mode: FailureMode::Exhausted,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosDmesg],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosDmesg],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
-    assess: |view, subject, _| logged(view, subject, &[Stalled::Conntrack], WITHIN),
+    assess: |view, subject, _| assess_kernel_log(view, subject, &[StallKind::Conntrack], LOG_WINDOW),
 };
 
-/// The kernel repeats it every few seconds while it lasts.
-const WITHIN: Duration = Duration::from_secs(10 * 60);
+/// The kernel repeats the message every few seconds while the table is full.
+const LOG_WINDOW: Duration = Duration::from_secs(10 * 60);

@@ -1,51 +1,55 @@
-//! A disk, or a file system on it, that fails, as the kernel reports.
+//! Disk or filesystem errors reported by the kernel.
 //!
-//! defib reads the kernel's log. `observe` says what its lines mean. A file system that was shut down, and a disk that
-//! the kernel has given up, stay so until somebody repairs them. Any other error counts for an hour. Meanwhile,
-//! `check/curable` blocks what restarts a service on the machine or reboots it.
+//! Based on the kernel log, whose lines `observe` classifies. A filesystem that was shut down and a disk that the
+//! kernel took offline count until they are repaired. Any other error counts for an hour. Meanwhile, `check/curable`
+//! blocks service restarts and reboots on the machine.
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::time::Human;
-use crate::view::View;
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "disk-failing",
-    meaning: "the kernel reported an error of a disk or a filesystem of this machine within the last hour, or one that stays until somebody repairs it",
+    description: "the kernel reported an error of a disk or a filesystem of this machine within the last hour, or one that stays until somebody repairs it",
     title: "a disk of {node} has errors",
-    next: &[
+    next_steps: &[
         "See its errors: `talosctl -n {address} dmesg`.",
         "Take a snapshot of etcd now: `defib snapshot`. Then replace the disk.",
     ],
-    without_talos: &[],
-    part: Component::Disk,
-    ill: Ill::Short,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::Disk,
+    failure_mode: FailureMode::Exhausted,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosDmesg],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosDmesg],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
 /// The kernel waits this long for a disk before it reports a timeout.
-const TIMES_OUT_AFTER: Duration = Duration::from_secs(30);
-/// A program may end on its failed write before the kernel has logged the error, by a clock that is a little off.
-const LOGGED_AFTER: Duration = Duration::from_secs(2);
+const DISK_TIMEOUT: Duration = Duration::from_secs(30);
+/// A process may exit on a failed write before the kernel logs the error, and the clock may be slightly off.
+const LOG_DELAY: Duration = Duration::from_secs(2);
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     match view.failing_disk(node) {
-        Some((error, ago)) => Verdict::raised(format!("{}, {} ago: {}", error.device, Human(ago), error.line))
-            .began(ago + if error.line.contains("timeout") { TIMES_OUT_AFTER } else { LOGGED_AFTER })
-            .happened(ago)
-            .grave(error.lasts),
-        None if view.oom_kills(node).is_none() => Verdict::Unknown(view.why(node, ProbeKind::TalosDmesg)),
-        None => Verdict::Clear,
+        Some((error, age)) => {
+            RuleVerdict::raised(format!("{}, {} ago: {}", error.device, HumanDuration(age), error.line))
+                .with_onset_age(age + if error.line.contains("timeout") { DISK_TIMEOUT } else { LOG_DELAY })
+                .with_last_occurrence(age)
+                .with_severe(error.persistent)
+        }
+        None if view.oom_kills(node).is_none() => {
+            RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosDmesg))
+        }
+        None => RuleVerdict::Clear,
     }
 }

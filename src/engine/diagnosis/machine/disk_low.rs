@@ -1,30 +1,30 @@
 //! A disk of the machine that fills up: the kubelet evicts pods, but not those of the control plane.
 //!
-//! Raised below [`RAISED_BELOW`] % of a filesystem on the machine's own disks, where the kubelet begins to evict
-//! (`nodefs.available`). Clear from [`CLEAR_FROM`] %, where it stops to collect images (`imagefs.available`). Volumes
-//! of pods are left out. This finding explains no other, because programs on the node can still write (see
+//! Raised below [`RAISED_BELOW`] % of a filesystem on the machine's own disks, where the kubelet starts evicting
+//! (`nodefs.available`). Clear from [`CLEAR_FROM`] %, where it stops image garbage collection (`imagefs.available`).
+//! Ignores pod volumes. This finding explains no other, because processes on the node can still write (see
 //! `machine-disk-full`).
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Filesystem, ProbeKind};
-use crate::threshold::{Side, Threshold, Unit};
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{FilesystemUsage, ProbeKind};
+use crate::threshold::{Threshold, ThresholdConstraint, ThresholdUnit};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-disk-low",
-    meaning: "less than 10 % of a disk of this machine is free (clears from 15 %). The kubelet evicts pods to make room. When the disk is full, etcd stops",
+    description: "less than 10 % of a disk of this machine is free (clears from 15 %). The kubelet evicts pods to make room. When the disk is full, etcd stops",
     title: "a disk of {node} is nearly full",
-    next: &["See what fills it: `talosctl -n {address} usage /var --depth 2`."],
-    without_talos: &[],
-    part: Component::Disk,
-    ill: Ill::Apart,
-    class: Class::Risk,
+    next_steps: &["See what fills it: `talosctl -n {address} usage /var --depth 2`."],
+    non_talos_steps: &[],
+    component: Component::Disk,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosMachine],
-    timing: Timing::ms(15_000, 30_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosMachine],
+    timing: DebounceTiming::from_millis(15_000, 30_000),
     thresholds: &[&RAISED_BELOW, &CLEAR_FROM],
     assess,
 };
@@ -32,52 +32,54 @@ pub(crate) static RULE: Rule = Rule {
 pub(crate) static RAISED_BELOW: Threshold = Threshold {
     finding: "machine-disk-low",
     name: "raised-below-percent",
-    usual: 10.0,
-    unit: Unit::Percent,
-    least: 1.0,
-    most: 99.0,
-    beside: None,
+    default_value: 10.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 99.0,
+    constraint: None,
     source: "where the kubelet begins to evict (nodefs.available)",
 };
 
 pub(crate) static CLEAR_FROM: Threshold = Threshold {
     finding: "machine-disk-low",
     name: "clear-from-percent",
-    usual: 15.0,
-    unit: Unit::Percent,
-    least: 1.0,
-    most: 100.0,
-    beside: Some(Side::AtLeast(&RAISED_BELOW)),
+    default_value: 15.0,
+    unit: ThresholdUnit::Percent,
+    min: 1.0,
+    max: 100.0,
+    constraint: Some(ThresholdConstraint::AtLeast(&RAISED_BELOW)),
     source: "where the kubelet stops to collect images (imagefs.available)",
 };
 
 const MIB: u64 = 1024 * 1024;
 
-fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let filesystems = match view.filesystems(node) {
         Ok(filesystems) => filesystems,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    match filesystems.iter().min_by_key(|one| left_percent(one)).filter(|one| is_low(view, one, was_open)) {
-        Some(low) => {
-            Verdict::raised(format!("{}, {} % (limit {} %)", words(low), left_percent(low), view.count(&RAISED_BELOW)))
-        }
-        None => Verdict::Clear,
+    match filesystems.iter().min_by_key(|fs| free_percent(fs)).filter(|fs| is_low(view, fs, was_open)) {
+        Some(low) => RuleVerdict::raised(format!(
+            "{}, {} % (limit {} %)",
+            describe_free_space(low),
+            free_percent(low),
+            view.threshold_count(&RAISED_BELOW)
+        )),
+        None => RuleVerdict::Clear,
     }
 }
 
-fn left_percent(one: &Filesystem) -> u64 {
-    one.available_bytes.saturating_mul(100).checked_div(one.size_bytes).unwrap_or(100)
+fn free_percent(fs: &FilesystemUsage) -> u64 {
+    fs.available_bytes.saturating_mul(100).checked_div(fs.size_bytes).unwrap_or(100)
 }
 
-/// Little of it is free, for its size.
-pub(super) fn is_low(view: &View<'_>, one: &Filesystem, was_open: bool) -> bool {
-    left_percent(one) < view.count(if was_open { &CLEAR_FROM } else { &RAISED_BELOW })
+/// Whether the filesystem's free percentage is below the threshold.
+pub(super) fn is_low(view: &ClusterView<'_>, fs: &FilesystemUsage, was_open: bool) -> bool {
+    free_percent(fs) < view.threshold_count(if was_open { &CLEAR_FROM } else { &RAISED_BELOW })
 }
 
-/// How much of it is free, in words.
-pub(crate) fn words(one: &Filesystem) -> String {
-    let (available, size) = (one.available_bytes / MIB, one.size_bytes / MIB);
-    format!("{available} MiB of {size} MiB free at {}", one.mounted_on)
+pub(crate) fn describe_free_space(fs: &FilesystemUsage) -> String {
+    let (available, size) = (fs.available_bytes / MIB, fs.size_bytes / MIB);
+    format!("{available} MiB of {size} MiB free at {}", fs.mounted_on)
 }

@@ -1,67 +1,68 @@
-//! A machine that reboots again and again.
+//! A machine in a reboot loop.
 //!
-//! Raised at [`BOOTS`] reboots within [`WITHIN`]. defib sees a reboot by the CPUs' counters, which begin at zero,
-//! because the boot time that a machine reports moves with its clock. Source: incident A. Its operators asked for
-//! watchdogs, and a reset by a watchdog should be seen.
+//! Raised at [`BOOT_LIMIT`] reboots within [`BOOT_WINDOW`]. defib detects a reboot by the CPU counters restarting from
+//! zero, because the reported boot time moves with the machine's clock. Source: incident A, whose operators asked for
+//! watchdogs; a watchdog reset should be visible.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TalosMachine};
-use crate::threshold::{Threshold, Unit};
-use crate::time::Human;
-use crate::view::View;
+use crate::threshold::{Threshold, ThresholdUnit};
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-flapping",
-    meaning: "the machine rebooted at least twice within an hour",
+    description: "the machine rebooted at least twice within an hour",
     title: "{node} rebooted several times within an hour",
-    next: &["See why: `talosctl -n {address} dmesg`. Check its power supply and its hypervisor, too."],
-    without_talos: &[],
-    part: Component::Machine,
-    ill: Ill::Short,
-    class: Class::Risk,
+    next_steps: &["See why: `talosctl -n {address} dmesg`. Check its power supply and its hypervisor, too."],
+    non_talos_steps: &[],
+    component: Component::Machine,
+    failure_mode: FailureMode::Exhausted,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosMachine],
-    timing: Timing::ms(0, 0),
-    thresholds: &[&BOOTS, &WITHIN],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosMachine],
+    timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[&BOOT_LIMIT, &BOOT_WINDOW],
     assess,
 };
 
-pub(crate) static BOOTS: Threshold = Threshold {
+pub(crate) static BOOT_LIMIT: Threshold = Threshold {
     finding: "machine-flapping",
     name: "boots",
-    usual: 2.0,
-    unit: Unit::Count,
-    least: 1.0,
-    most: 64.0,
-    beside: None,
+    default_value: 2.0,
+    unit: ThresholdUnit::Count,
+    min: 1.0,
+    max: 64.0,
+    constraint: None,
     source: "one start is a reboot, two are a loop",
 };
 
-pub(crate) static WITHIN: Threshold = Threshold {
+pub(crate) static BOOT_WINDOW: Threshold = Threshold {
     finding: "machine-flapping",
     name: "within",
-    usual: 3_600.0,
-    unit: Unit::Time,
-    least: 60.0,
-    most: 86_400.0,
-    beside: None,
+    default_value: 3_600.0,
+    unit: ThresholdUnit::Time,
+    min: 60.0,
+    max: 86_400.0,
+    constraint: None,
     source: "the watchdogs that incident A wished for bite within minutes",
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let within = view.time(&WITHIN);
-    let boots = view.world.windows.boots_since(node, view.now - within);
-    if boots as u64 >= view.count(&BOOTS) {
-        let last = view.world.windows.last_boot(node).map_or(within, |at| view.now.since(at));
-        return Verdict::raised(format!("{boots} reboots within {}", Human(within))).happened(last);
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let window = view.threshold_duration(&BOOT_WINDOW);
+    let boots = view.store.windows.boots_since(node, view.now - window);
+    if boots as u64 >= view.threshold_count(&BOOT_LIMIT) {
+        let last_boot_age = view.store.windows.last_boot(node).map_or(window, |at| view.now.since(at));
+        return RuleVerdict::raised(format!("{boots} reboots within {}", HumanDuration(window)))
+            .with_last_occurrence(last_boot_age);
     }
-    // A machine that is down just now may still be flapping.
+    // A machine that is currently down may still be flapping.
     match view.get::<TalosMachine>(node) {
-        Ok(_) => Verdict::Clear,
-        Err(why) => Verdict::Unknown(why),
+        Ok(_) => RuleVerdict::Clear,
+        Err(reason) => RuleVerdict::Unknown(reason),
     }
 }

@@ -1,76 +1,79 @@
 //! A machine whose kernel accepts connections while no process on it answers.
 //!
 //! Only the hypervisor can see the cause: from outside, a guest that lacks CPU time, waits for its disk, or is out of
-//! memory looks the same. So every process that defib asks, at least [`VIEWS_MIN`], must fail to answer at the same
-//! time. If the kernel does not answer either, the finding is `machine-unreachable`. Source: incident A of 2026-02, in
-//! which one node froze completely while its address still answered.
+//! memory looks the same. So every probed process, at least [`MIN_UNRESPONSIVE`], must be unresponsive at the same
+//! time. If the kernel does not respond either, the finding is `machine-unreachable`. Source: incident A of 2026-02, in
+//! which one node froze completely while its address still responded.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::reason;
-use crate::view::{Look, View};
+use crate::view::{ClusterView, ProbeLookup};
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-frozen",
-    meaning: "the machine accepts TCP connections, but Talos, etcd and the API server do not answer. It is frozen, gets no CPU time, or waits for its disk",
+    description: "the machine accepts TCP connections, but Talos, etcd and the API server do not answer. It is frozen, gets no CPU time, or waits for its disk",
     title: "{node} accepts connections, but no program on it answers",
-    next: &[
+    next_steps: &[
         "If {own-host} is busy, limit the busiest other VM there, and wait a minute: `qm set {neighbour} --cpulimit {cores}`.",
         "If it stays frozen, press the reset button of {node}, or on {own-host}: `qm reset {vm}`. Do not use `talosctl reset`: it erases the node.",
         "If it freezes again, check its storage.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         "Power-cycle {node} in its hypervisor or at its console.",
         "If it freezes again, check its storage.",
     ],
-    part: Component::Machine,
-    ill: Ill::Silent,
-    class: Class::Degraded(Loss::Api),
+    component: Component::Machine,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
-    scope: Scope::Node,
-    reads: KINDS,
-    timing: Timing::ms(1_000, 2_000),
+    scope: RuleScope::Node,
+    probe_kinds: PROCESS_PROBES,
+    timing: DebounceTiming::from_millis(1_000, 2_000),
     thresholds: &[],
     assess,
 };
 
-/// One process of each kind: Talos, etcd and the API server.
-const KINDS: &[ProbeKind] = &[ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
+/// One probe per process: Talos, etcd and the API server.
+const PROCESS_PROBES: &[ProbeKind] = &[ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
 
-/// If one process does not answer, that process hangs. If two do not answer at once, the machine is frozen.
-const VIEWS_MIN: usize = 2;
+/// One unresponsive process is a hung process. Two at once indicate a frozen machine.
+const MIN_UNRESPONSIVE: usize = 2;
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let mut silent = Vec::new();
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let mut unresponsive = Vec::new();
     let mut unknown = None;
-    for &kind in KINDS {
-        let look = view.look_node(node, kind);
-        match (look, look.failure()) {
-            (Look::NotAsked, _) => {}
+    for &kind in PROCESS_PROBES {
+        let lookup = view.lookup_node(node, kind);
+        match (lookup, lookup.failure()) {
+            (ProbeLookup::NotConfigured, _) => {}
             // An open port shows only that the kernel works.
-            _ if look.listens() => {}
-            // If Talos does not answer, etcd does not answer through Talos either: one process hangs, not two.
-            (_, Some(failure)) if failure.is_silence() && kind == ProbeKind::EtcdStatus && look.through_talos() => {}
-            (_, Some(failure)) if failure.is_silence() => silent.push(kind.noun()),
-            // A process answers. Or the kernel does not answer either, which is a finding of its own.
-            (_, Some(_)) => return Verdict::Clear,
-            _ if look.lives() => return Verdict::Clear,
-            _ => unknown = unknown.or(look.unknown(kind)),
+            _ if lookup.is_listening() => {}
+            // An etcd probe proxied through a hung Talos also times out: that is one hung process, not two.
+            (_, Some(failure))
+                if failure.is_unresponsive() && kind == ProbeKind::EtcdStatus && lookup.is_via_talos() => {}
+            (_, Some(failure)) if failure.is_unresponsive() => unresponsive.push(kind.noun()),
+            // A process responds, or the kernel is unreachable too, which is a separate finding.
+            (_, Some(_)) => return RuleVerdict::Clear,
+            _ if lookup.is_alive() => return RuleVerdict::Clear,
+            _ => unknown = unknown.or(lookup.unknown_reason(kind)),
         }
     }
     match unknown {
-        Some(why) => Verdict::Unknown(why),
-        None if silent.len() >= VIEWS_MIN => Verdict::raised(format!("no response from {}", silent.join(", "))),
+        Some(reason) => RuleVerdict::Unknown(reason),
+        None if unresponsive.len() >= MIN_UNRESPONSIVE => {
+            RuleVerdict::raised(format!("no response from {}", unresponsive.join(", ")))
+        }
         None => {
             let reason = reason!(
                 "{silent} of its servers do not answer, and {needed} are needed to tell",
-                silent = silent.len(),
-                needed = VIEWS_MIN
+                silent = unresponsive.len(),
+                needed = MIN_UNRESPONSIVE
             );
-            Verdict::Unknown(reason.into())
+            RuleVerdict::Unknown(reason.into())
         }
     }
 }

@@ -1,47 +1,57 @@
 //! A machine on which a task or a CPU hung, as the kernel's own watchdogs report.
 //!
-//! A task waits two minutes for a disk or a lock, or a CPU runs nothing else for 20 s. No program on the machine can
-//! see such a pause, but etcd members miss heartbeats, and servers do not answer. The cause is a disk, a hypervisor
+//! A task waits two minutes for a disk or a lock, or a CPU runs nothing else for 20 s. No process on the machine can
+//! see such a pause, but etcd members miss heartbeats, and servers do not respond. The cause is a disk, a hypervisor
 //! that gives no CPU time, or the kernel itself.
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{ProbeKind, Stalled};
-use crate::time::Human;
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, StallKind};
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kernel-stalled",
-    meaning: "the kernel reported within the last 10 minutes that a task hangs or that a CPU is stuck. etcd and the API server on this node may pause",
+    description: "the kernel reported within the last 10 minutes that a task hangs or that a CPU is stuck. etcd and the API server on this node may pause",
     title: "tasks hang on {node}",
-    next: &["See what they wait for: `talosctl -n {address} dmesg`.", "Check the disk, and the load of the host."],
-    without_talos: &[],
-    part: Component::Kernel,
-    ill: Ill::Short,
-    class: Class::Risk,
+    next_steps: &[
+        "See what they wait for: `talosctl -n {address} dmesg`.",
+        "Check the disk, and the load of the host.",
+    ],
+    non_talos_steps: &[],
+    component: Component::Kernel,
+    failure_mode: FailureMode::Exhausted,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosDmesg],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosDmesg],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
-    assess: |view, subject, _| logged(view, subject, &[Stalled::Processor, Stalled::Task], WITHIN),
+    assess: |view, subject, _| assess_kernel_log(view, subject, &[StallKind::Cpu, StallKind::Task], LOG_WINDOW),
 };
 
-/// The kernel repeats it every two minutes while it lasts, ten times at most.
-const WITHIN: Duration = Duration::from_secs(600);
+/// The kernel repeats the message every two minutes during a stall, at most ten times.
+const LOG_WINDOW: Duration = Duration::from_secs(600);
 
-/// The kernel's newest line of these sorts, if it is younger than `within`.
-pub(super) fn logged(view: &View<'_>, subject: &Subject, sorts: &[Stalled], within: Duration) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let Some(stalls) = view.stalls(node) else { return Verdict::Unknown(view.why(node, ProbeKind::TalosDmesg)) };
-    let recent = stalls.into_iter().filter(|(stall, ago)| sorts.contains(&stall.what) && *ago < within);
-    match recent.min_by_key(|(_, ago)| *ago) {
-        Some((stall, ago)) => {
-            Verdict::raised(format!("{} ago: {}", Human(ago), stall.line)).began(ago + stall.lasted()).happened(ago)
-        }
-        None => Verdict::Clear,
+/// Raises the finding with the newest kernel log line of one of `kinds`, if it is younger than `window`.
+pub(super) fn assess_kernel_log(
+    view: &ClusterView<'_>,
+    subject: &FindingSubject,
+    kinds: &[StallKind],
+    window: Duration,
+) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let Some(stalls) = view.stalls(node) else {
+        return RuleVerdict::Unknown(view.unknown_reason(node, ProbeKind::TalosDmesg));
+    };
+    let recent = stalls.into_iter().filter(|(stall, age)| kinds.contains(&stall.kind) && *age < window);
+    match recent.min_by_key(|(_, age)| *age) {
+        Some((stall, age)) => RuleVerdict::raised(format!("{} ago: {}", HumanDuration(age), stall.line))
+            .with_onset_age(age + stall.duration())
+            .with_last_occurrence(age),
+        None => RuleVerdict::Clear,
     }
 }

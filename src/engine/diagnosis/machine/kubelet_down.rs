@@ -1,45 +1,46 @@
 //! Talos reports that the kubelet does not run.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{ProbeKind, Service, TalosServices};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, TalosService, TalosServices};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-down",
-    meaning: "Talos reports that the kubelet does not run. If the API server on this node crashes, nothing restarts it",
+    description: "Talos reports that the kubelet does not run. If the API server on this node crashes, nothing restarts it",
     title: "the kubelet of {node} does not run",
-    next: &[
+    next_steps: &[
         "See why: `talosctl -n {address} service kubelet`. If it ran before: `talosctl -n {address} logs kubelet`.",
         "If nobody upgrades or restarts the node, start it: `talosctl -n {address} service kubelet start`.",
     ],
-    without_talos: &[],
-    part: Component::Kubelet,
-    ill: Ill::Dead,
-    class: Class::Degraded(Loss::Spare),
+    non_talos_steps: &[],
+    component: Component::Kubelet,
+    failure_mode: FailureMode::Exited,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosServices],
-    // Talos itself starts a kubelet that exited again after 5 s; a restart by hand is over sooner.
-    timing: Timing::ms(4_000, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosServices],
+    // Talos restarts an exited kubelet after 5 s; a manual restart finishes sooner.
+    timing: DebounceTiming::from_millis(4_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let services = match view.get::<TalosServices>(node) {
         Ok(services) => services,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match services.service("kubelet") {
-        Some(kubelet) if kubelet.is_running() => Verdict::Clear,
-        Some(kubelet @ Service { state, said, .. }) => {
-            let said = if said.is_empty() { String::new() } else { format!(": {said}") };
-            Verdict::raised(format!("Talos reports the kubelet as {state}{said}")).own_reason(!kubelet.has_failed())
+        Some(kubelet) if kubelet.is_running() => RuleVerdict::Clear,
+        Some(kubelet @ TalosService { state, last_event, .. }) => {
+            let detail = if last_event.is_empty() { String::new() } else { format!(": {last_event}") };
+            RuleVerdict::raised(format!("Talos reports the kubelet as {state}{detail}"))
+                .with_self_explained(!kubelet.has_failed())
         }
-        None => Verdict::Unknown(reason!("Talos lists no kubelet").into()),
+        None => RuleVerdict::Unknown(reason!("Talos lists no kubelet").into()),
     }
 }

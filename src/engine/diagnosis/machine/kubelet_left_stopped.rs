@@ -5,76 +5,77 @@
 use std::time::Duration;
 
 use crate::action::RestartableService;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::ledger::Undone;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::ledger::InterruptedRestart;
 use crate::observation::{NodeName, ProbeKind, TalosServices};
 use crate::reason::{UnknownReason, reason};
-use crate::view::View;
+use crate::view::ClusterView;
 
-/// defib's restart stops a service this soon after it was reserved: defib writes the reservation and dials the machine,
-/// and the clocks of both may differ a little. If it took longer, the service is left to people.
+/// Maximum delay between reserving a restart and the service stopping: defib writes the reservation and dials the
+/// machine, and their clocks may differ slightly. After a longer delay, the service is left to the operator.
 const STOPPED_WITHIN: Duration = Duration::from_secs(5);
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-left-stopped",
-    meaning: "defib's restart of the kubelet was interrupted after Talos had stopped it, and Talos does not start it again. If the API server on this node crashes, nothing restarts it. In mode `ask` or `act`, defib starts the kubelet once by itself",
+    description: "defib's restart of the kubelet was interrupted after Talos had stopped it, and Talos does not start it again. If the API server on this node crashes, nothing restarts it. In mode `ask` or `act`, defib starts the kubelet once by itself",
     title: "a restart by defib was cut off and left the kubelet of {node} stopped",
-    next: &["Start it: `talosctl -n {address} service kubelet start`."],
-    without_talos: &[],
-    part: Component::Kubelet,
-    ill: Ill::Wrong,
-    class: Class::Degraded(Loss::Spare),
+    next_steps: &["Start it: `talosctl -n {address} service kubelet start`."],
+    non_talos_steps: &[],
+    component: Component::Kubelet,
+    failure_mode: FailureMode::Invalid,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosServices, ProbeKind::TalosMachine],
-    // Between stop and start, Talos reports the same for a moment. The preflight of the repair looks a second time.
-    timing: Timing::ms(5_000, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosServices, ProbeKind::TalosMachine],
+    // Between stop and start, Talos briefly reports the same state. The repair's preflight checks again.
+    timing: DebounceTiming::from_millis(5_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let service = RestartableService::Kubelet;
-    match left_stopped(view, node, service) {
-        Err(why) => Verdict::Unknown(why),
-        Ok(None) => Verdict::Clear,
-        Ok(Some((undone, state))) => Verdict::raised(format!(
+    match find_interrupted_restart(view, node, service) {
+        Err(reason) => RuleVerdict::Unknown(reason),
+        Ok(None) => RuleVerdict::Clear,
+        Ok(Some((restart, state))) => RuleVerdict::raised(format!(
             "{id} is stopped ({state}): defib's restart {run} was interrupted",
             id = service.id(),
-            run = undone.run,
+            run = restart.run,
         )),
     }
 }
 
-/// The restart that left this node's service stopped, with Talos's word for that state. None if the service runs, is
-/// starting or stopping, or ran since and was stopped by somebody else.
+/// Returns the restart that left this node's service stopped, with the service's Talos state. `None` if the service is
+/// running, starting or stopping, or has run since and was stopped by someone else.
 ///
 /// # Errors
-/// Why that is unknown.
-pub(crate) fn left_stopped<'a>(
-    view: &View<'a>,
+/// Fails if the required observations are missing.
+pub(crate) fn find_interrupted_restart<'a>(
+    view: &ClusterView<'a>,
     node: &NodeName,
     service: RestartableService,
-) -> Result<Option<(Undone<'a>, &'a str)>, UnknownReason> {
-    let Some(undone) = view.ledger.undone(view.cluster, node, view.clocks()).filter(|one| one.service == service)
+) -> Result<Option<(InterruptedRestart<'a>, &'a str)>, UnknownReason> {
+    let Some(restart) =
+        view.ledger.interrupted_restart(view.cluster, node, view.clocks()).filter(|restart| restart.service == service)
     else {
         return Ok(None);
     };
     let services = view.get::<TalosServices>(node)?;
-    let told =
+    let status =
         services.service(service.id()).ok_or_else(|| reason!("Talos lists no {service}", service = service.id()))?;
-    if !told.is_stopped() {
+    if !status.is_stopped() {
         return Ok(None);
     }
-    let clock = view.clock_of(node).ok_or_else(|| view.why(node, ProbeKind::TalosMachine))?;
-    let ran_at =
-        told.ran_at.ok_or_else(|| reason!("Talos does not report when {service} ran last", service = service.id()))?;
-    // The restart stops the service a moment after its reservation. If it ended at another time, somebody else stopped
-    // it.
-    let ended = clock.since(ran_at);
-    let ours = ended <= undone.age + STOPPED_WITHIN && undone.age <= ended + STOPPED_WITHIN;
-    Ok(ours.then_some((undone, told.state.as_str())))
+    let clock = view.node_clock(node).ok_or_else(|| view.unknown_reason(node, ProbeKind::TalosMachine))?;
+    let ran_at = status
+        .ran_at
+        .ok_or_else(|| reason!("Talos does not report when {service} ran last", service = service.id()))?;
+    // The restart stops the service just after its reservation. A stop at any other time was not caused by defib.
+    let stopped_for = clock.since(ran_at);
+    let stopped_by_defib = stopped_for <= restart.age + STOPPED_WITHIN && restart.age <= stopped_for + STOPPED_WITHIN;
+    Ok(stopped_by_defib.then_some((restart, status.state.as_str())))
 }

@@ -1,42 +1,42 @@
-//! The kubelet runs, but fails Talos's health check. The waits are those of `runtime-unhealthy`, for the same reason.
+//! The kubelet runs, but fails Talos's health check. Uses the timing of `runtime-unhealthy`, for the same reason.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TalosServices};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "kubelet-unhealthy",
-    meaning: "Talos reports that the kubelet runs, but fails its health check. The node becomes NotReady. If its API server crashes, the kubelet may not restart it",
+    description: "Talos reports that the kubelet runs, but fails its health check. The node becomes NotReady. If its API server crashes, the kubelet may not restart it",
     title: "the kubelet of {node} fails its health check",
-    next: &[
+    next_steps: &[
         "See why: `talosctl -n {address} logs kubelet`.",
         "If the log names no cause, restart it: `talosctl -n {address} service kubelet restart`.",
     ],
-    without_talos: &[],
-    part: Component::Kubelet,
-    ill: Ill::Silent,
-    class: Class::Degraded(Loss::Spare),
+    non_talos_steps: &[],
+    component: Component::Kubelet,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosServices],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosServices],
     timing: super::runtime_unhealthy::TIMING,
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let services = match view.get::<TalosServices>(node) {
         Ok(services) => services,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
     match services.service("kubelet").filter(|kubelet| kubelet.is_running() && kubelet.healthy == Some(false)) {
-        None => Verdict::Clear,
-        Some(_) if view.seen_once => Verdict::Unknown(
+        None => RuleVerdict::Clear,
+        Some(_) if view.one_shot => RuleVerdict::Unknown(
             reason!("the kubelet failed its last health check; a single check cannot tell whether that lasts").into(),
         ),
-        Some(_) => Verdict::raised("Talos reports the kubelet as running but unhealthy".to_owned()),
+        Some(_) => RuleVerdict::raised("Talos reports the kubelet as running but unhealthy".to_owned()),
     }
 }

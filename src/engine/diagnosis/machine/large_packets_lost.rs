@@ -1,63 +1,67 @@
-//! A node whose small answers arrive at once, and whose large ones never do: two links disagree about the MTU.
+//! A node whose small responses arrive immediately while large ones never do: an MTU mismatch between two links.
 //!
-//! etcd's status and `/readyz` fit into one small packet, over connections that defib holds. etcd's metrics, Talos's
-//! list of services and a new TLS handshake do not. One server that fails in this way may just hang, so two must.
+//! etcd's status and `/readyz` fit into one small packet, over persistent connections. etcd's metrics, Talos's service
+//! list and a new TLS handshake do not. A single server that fails this way may just be hung, so two are required.
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Apiserver, EtcdStatus, Failure, ProbeKind, Stage, Target};
-use crate::view::Look;
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ApiserverStatus, EtcdStatus, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
+use crate::view::ClusterView;
+use crate::view::ProbeLookup;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "large-packets-lost",
-    meaning: "etcd and the API server answer small requests at once, while large answers of two different servers on this node time out for 30 s. The MTU is probably wrong somewhere on the way",
+    description: "etcd and the API server answer small requests at once, while large answers of two different servers on this node time out for 30 s. The MTU is probably wrong somewhere on the way",
     title: "large packets from {node} seem to get lost",
-    next: &[
+    next_steps: &[
         "Try it, from defib's host and from another node: `ping -M do -s 1472 {address}`.",
         "Give the node, its bridge, its switch and every tunnel on the way the same MTU.",
     ],
-    without_talos: &[],
-    part: Component::Network,
-    ill: Ill::Short,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::Network,
+    failure_mode: FailureMode::Exhausted,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::EtcdMetrics, ProbeKind::TalosServices],
-    timing: Timing::ms(30_000, 10_000),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::EtcdStatus, ProbeKind::Apiserver, ProbeKind::EtcdMetrics, ProbeKind::TalosServices],
+    timing: DebounceTiming::from_millis(30_000, 10_000),
     thresholds: &[],
     assess,
 };
 
-/// A machine that answers within this time is not short of anything.
-const AT_ONCE: Duration = Duration::from_millis(100);
+/// A machine that responds within this time is not short of resources.
+const FAST_RESPONSE: Duration = Duration::from_millis(100);
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let quick = match view.get::<EtcdStatus>(node).and(view.get::<Apiserver>(node)) {
-        Ok(says) => says.took < AT_ONCE,
-        Err(why) => return Verdict::Unknown(why),
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let is_fast = match view.get::<EtcdStatus>(node).and(view.get::<ApiserverStatus>(node)) {
+        Ok(apiserver) => apiserver.latency < FAST_RESPONSE,
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    // After a pause of the whole machine, the slower probes still have their failure from then.
-    let ready_since = view.world.windows.ready_since(node);
-    let meanwhile = |look: Look<'_>| matches!(look, Look::Fresh(seen) if ready_since.is_some_and(|at| at < seen.sent));
-    let silent = |look: Look<'_>| look.failure().is_some_and(Failure::is_silence) && meanwhile(look);
-    let holds = view.world.windows.holder() == Some(node);
-    let at_the_vip = view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip);
-    let large = [
-        (silent(view.look_node(node, ProbeKind::EtcdMetrics)), "etcd's metrics"),
-        (silent(view.look_node(node, ProbeKind::TalosServices)), "Talos's services"),
+    // After a pause of the whole machine, the slower probes still hold their failures from the pause.
+    let ready_since = view.store.windows.ready_since(node);
+    let sent_while_ready = |lookup: ProbeLookup<'_>| matches!(lookup, ProbeLookup::Fresh(observation) if ready_since.is_some_and(|at| at < observation.sent_at));
+    let timed_out = |lookup: ProbeLookup<'_>| {
+        lookup.failure().is_some_and(ProbeFailure::is_unresponsive) && sent_while_ready(lookup)
+    };
+    let holds_vip = view.store.windows.vip_holder() == Some(node);
+    let vip_lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let large_responses = [
+        (timed_out(view.lookup_node(node, ProbeKind::EtcdMetrics)), "etcd's metrics"),
+        (timed_out(view.lookup_node(node, ProbeKind::TalosServices)), "Talos's services"),
         (
-            holds && silent(at_the_vip) && at_the_vip.failure() == Some(&Failure::Timeout(Stage::Handshake)),
+            holds_vip
+                && timed_out(vip_lookup)
+                && vip_lookup.failure() == Some(&ProbeFailure::Timeout(TimeoutStage::Handshake)),
             "new connections to the VIP",
         ),
     ];
-    let lost: Vec<&str> = large.into_iter().filter_map(|(lost, what)| lost.then_some(what)).collect();
-    if !quick || lost.len() < 2 {
-        return Verdict::Clear;
+    let lost: Vec<&str> = large_responses.into_iter().filter_map(|(lost, label)| lost.then_some(label)).collect();
+    if !is_fast || lost.len() < 2 {
+        return RuleVerdict::Clear;
     }
-    Verdict::raised(format!("small answers come at once; {} time out", lost.join(" and "))).grave(true)
+    RuleVerdict::raised(format!("small answers come at once; {} time out", lost.join(" and "))).with_severe(true)
 }

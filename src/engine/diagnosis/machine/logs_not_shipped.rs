@@ -1,58 +1,60 @@
-//! A machine that sends its logs to nobody: when it dies, its last logs are lost.
+//! A machine that does not ship its logs: when it dies, its last logs are lost.
 //!
-//! Source: incident B of 2025-04, which central logs would have shown sooner. Talos sends logs where `machine.logging`
-//! says. defib cannot read that setting, because the machine configuration holds secrets. So defib listens for the log
-//! lines themselves.
+//! Source: incident B of 2025-04, which central logging would have revealed sooner. Talos sends logs to the
+//! destinations in `machine.logging`. defib cannot read that setting, because the machine configuration contains
+//! secrets, so it listens for the log lines instead.
 
-use crate::diagnosis::{Component, Ill, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::threshold::{Threshold, Unit};
-use crate::time::Human;
-use crate::view::View;
+use crate::threshold::{Threshold, ThresholdUnit};
+use crate::time::HumanDuration;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "logs-not-shipped",
-    meaning: "defib has received no log line from the machine for ten minutes. If the machine fails, its last logs are lost",
+    description: "defib has received no log line from the machine for ten minutes. If the machine fails, its last logs are lost",
     title: "{node} sends no logs",
-    next: &[
+    next_steps: &[
         "See who sends lines: `defib logs`. A node that sends from another address is listed by that address.",
         "Make Talos send its logs to defib, and open the port of `logs.listen` to the nodes. `defib audit` prints the patch.",
     ],
-    without_talos: &[],
-    part: Component::Talos,
-    ill: Ill::Apart,
-    class: Class::Advice,
-    tags: &[Tag::OnlyWithTalos],
-    scope: Scope::Node,
-    reads: &[ProbeKind::Logs],
-    timing: Timing::ms(0, 0),
-    thresholds: &[&SILENT],
+    non_talos_steps: &[],
+    component: Component::Talos,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Advice,
+    tags: &[RuleTag::OnlyWithTalos],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::Logs],
+    timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[&MAX_LOG_GAP],
     assess,
 };
 
-pub(crate) static SILENT: Threshold = Threshold {
+pub(crate) static MAX_LOG_GAP: Threshold = Threshold {
     finding: "logs-not-shipped",
     name: "silent",
-    usual: 600.0,
-    unit: Unit::Time,
-    least: 60.0,
-    most: 86_400.0,
-    beside: None,
+    default_value: 600.0,
+    unit: ThresholdUnit::Time,
+    min: 60.0,
+    max: 86_400.0,
+    constraint: None,
     source: "an idle machine is not silent: its API server has etcd compacted every 5 minutes, and etcd writes a line of it; two of them",
 };
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let (silent, came) = match view.logs_silent_for(node) {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let (gap, ever_received) = match view.time_since_last_log(node) {
         Ok(known) => known,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let limit = view.time(&SILENT);
-    match (silent > limit, came) {
-        (false, _) => Verdict::Clear,
-        (true, true) => Verdict::raised(format!("no log line for {}", Human(silent))),
-        (true, false) => Verdict::raised(format!("no log line since defib began to listen, {} ago", Human(silent))),
+    let limit = view.threshold_duration(&MAX_LOG_GAP);
+    match (gap > limit, ever_received) {
+        (false, _) => RuleVerdict::Clear,
+        (true, true) => RuleVerdict::raised(format!("no log line for {}", HumanDuration(gap))),
+        (true, false) => {
+            RuleVerdict::raised(format!("no log line since defib began to listen, {} ago", HumanDuration(gap)))
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Conditions of the nodes' machines.
+//! Diagnosis rules for the nodes' machines.
 
 pub(super) mod back_off_uncapped;
 pub(super) mod boot_unfinished;

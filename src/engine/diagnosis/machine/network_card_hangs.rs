@@ -1,33 +1,33 @@
-//! A network card that hangs and is reset by its driver, as the kernel reports. Each time the node is away for seconds,
-//! and its power is not the cause (siderolabs/talos 8935).
+//! A network card that hangs and is reset by its driver, as the kernel reports. Each reset makes the node unreachable
+//! for seconds, without any power problem (siderolabs/talos 8935).
 
 use std::time::Duration;
 
-use super::kernel_stalled::logged;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope};
-use crate::latch::Timing;
-use crate::observation::{ProbeKind, Stalled};
+use super::kernel_stalled::assess_kernel_log;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{RuleScope, Severity};
+use crate::observation::{ProbeKind, StallKind};
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "network-card-hangs",
-    meaning: "the kernel reported within the last 30 minutes that a network card hangs or was reset. The node drops off the network meanwhile",
+    description: "the kernel reported within the last 30 minutes that a network card hangs or was reset. The node drops off the network meanwhile",
     title: "a network card of {node} hangs",
-    next: &[
+    next_steps: &[
         "See which card: `talosctl -n {address} dmesg`.",
         "Turn off its offloads (TSO, GSO) and its power saving, or use another card.",
     ],
-    without_talos: &[],
-    part: Component::Network,
-    ill: Ill::Short,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::Network,
+    failure_mode: FailureMode::Exhausted,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosDmesg],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosDmesg],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
-    assess: |view, subject, _| logged(view, subject, &[Stalled::NetworkCard], WITHIN),
+    assess: |view, subject, _| assess_kernel_log(view, subject, &[StallKind::NetworkCard], LOG_WINDOW),
 };
 
-/// Such a card hangs again and again, with minutes in between.
-const WITHIN: Duration = Duration::from_secs(30 * 60);
+/// Such a card hangs repeatedly, minutes apart.
+const LOG_WINDOW: Duration = Duration::from_secs(30 * 60);

@@ -1,54 +1,57 @@
-//! A machine that rebooted although nobody asked for it, as far as defib saw: a panic, a watchdog, or its power.
+//! A machine that rebooted without any request that defib observed: a panic, a watchdog, or a power loss.
 //!
-//! Somebody asked if Talos reported another stage or stopped etcd, if a person stopped its VM, or if defib acted.
+//! A reboot counts as requested if Talos reported another stage or stopped etcd, if an operator stopped the VM, or if
+//! defib acted.
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{ProbeKind, TalosMachine};
-use crate::time::{Human, Tick};
-use crate::view::View;
+use crate::time::{HumanDuration, MonotonicTime};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-rebooted",
-    meaning: "the machine rebooted within the last 30 minutes, and defib saw no reboot, upgrade or shutdown before that. It has crashed, lost power, or was reset",
+    description: "the machine rebooted within the last 30 minutes, and defib saw no reboot, upgrade or shutdown before that. It has crashed, lost power, or was reset",
     title: "{node} rebooted unexpectedly",
-    next: &[
+    next_steps: &[
         "If nobody reset it, check its power supply, and its console or its host's log for a kernel panic or a watchdog.",
     ],
-    without_talos: &[],
-    part: Component::Machine,
-    ill: Ill::Aside,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::Machine,
+    failure_mode: FailureMode::SymptomOnly,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosMachine, ProbeKind::TalosStage],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosMachine, ProbeKind::TalosStage],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-/// Long enough to be read after the node is back.
+/// Long enough for an operator to see the finding after the node is back.
 const SHOWN_FOR: Duration = Duration::from_secs(30 * 60);
-/// A machine may boot this long after somebody took it down.
-const MEANT_FOR: Duration = Duration::from_secs(24 * 3_600);
+/// A boot counts as expected for this long after an intentional shutdown.
+const PLANNED_SHUTDOWN_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 /// A machine that defib has rebooted is back within this time.
-const BACK_WITHIN: Duration = Duration::from_secs(15 * 60);
+const MAX_REBOOT_TIME: Duration = Duration::from_secs(15 * 60);
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let boot = view.world.windows.last_boot(node).filter(|at| view.now.since(*at) < SHOWN_FOR);
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let boot = view.store.windows.last_boot(node).filter(|at| view.now.since(*at) < SHOWN_FOR);
     let Some(boot) = boot else {
-        return view.get::<TalosMachine>(node).map_or_else(Verdict::Unknown, |_| Verdict::Clear);
+        return view.get::<TalosMachine>(node).map_or_else(RuleVerdict::Unknown, |_| RuleVerdict::Clear);
     };
-    let ago = view.now.since(boot);
+    let boot_age = view.now.since(boot);
     // One shutdown explains one boot.
-    let meant = |at: &Tick| boot.since(*at) <= MEANT_FOR && view.world.windows.boots_since(node, *at) <= 1;
-    let ours = view.ledger.disruptions(view.clocks()).any(|age| age <= ago + BACK_WITHIN);
-    if ours || view.world.meant.get(node).is_some_and(meant) {
-        return Verdict::Clear;
+    let explains_boot = |at: &MonotonicTime| {
+        boot.since(*at) <= PLANNED_SHUTDOWN_WINDOW && view.store.windows.boots_since(node, *at) <= 1
+    };
+    let rebooted_by_defib = view.ledger.disruption_ages(view.clocks()).any(|age| age <= boot_age + MAX_REBOOT_TIME);
+    if rebooted_by_defib || view.store.intentional_shutdowns.get(node).is_some_and(explains_boot) {
+        return RuleVerdict::Clear;
     }
-    Verdict::raised(format!("it booted {} ago", Human(ago.max(Duration::from_secs(1)))))
+    RuleVerdict::raised(format!("it booted {} ago", HumanDuration(boot_age.max(Duration::from_secs(1)))))
 }

@@ -3,69 +3,69 @@
 //! Talos calls it `cri`; `containerd` is the runtime of its own services. A fault of either is enough. Source: incident
 //! A, in which the containerd of starved machines failed its health checks.
 //!
-//! Talos asks a runtime every 5 s and waits 500 ms for the answer. It calls the runtime unhealthy at the first miss,
-//! and healthy at the next answer (siderolabs/talos, internal/app/machined/pkg/system/health). A busy machine misses a
-//! check now and then. So the finding opens after four misses in a row, and closes after two answers in a row.
+//! Talos checks a runtime every 5 s with a timeout of 500 ms. It marks the runtime unhealthy at the first failure, and
+//! healthy at the next success (siderolabs/talos, internal/app/machined/pkg/system/health). A busy machine occasionally
+//! fails a check, so the finding opens after four consecutive failures and closes after two consecutive successes.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{ProbeKind, Service, TalosServices};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, TalosService, TalosServices};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "runtime-unhealthy",
-    meaning: "Talos reports that containerd (its service `cri` or `containerd`) does not run or fails its health check. No pod can start or stop on this node",
+    description: "Talos reports that containerd (its service `cri` or `containerd`) does not run or fails its health check. No pod can start or stop on this node",
     title: "the container runtime of {node} does not work",
-    next: &[
+    next_steps: &[
         "See the log of the service that is named: `talosctl -n {address} logs cri`, or `logs containerd`.",
         "If it does not recover, reboot the node: `talosctl -n {address} reboot`.",
     ],
-    without_talos: &[],
-    part: Component::Runtime,
-    ill: Ill::Silent,
-    class: Class::Degraded(Loss::Spare),
+    non_talos_steps: &[],
+    component: Component::Runtime,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Node,
-    reads: &[ProbeKind::TalosServices],
+    scope: RuleScope::Node,
+    probe_kinds: &[ProbeKind::TalosServices],
     timing: TIMING,
     thresholds: &[],
     assess,
 };
 
-/// The time of four health checks of Talos, and of two.
-pub(super) const TIMING: Timing = Timing::ms(16_000, 6_000);
+/// Opens after four Talos health checks, and closes after two.
+pub(super) const TIMING: DebounceTiming = DebounceTiming::from_millis(16_000, 6_000);
 
 const RUNTIMES: [&str; 2] = ["cri", "containerd"];
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
     let services = match view.get::<TalosServices>(node) {
         Ok(services) => services,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
     if RUNTIMES.iter().all(|id| services.service(id).is_none()) {
-        return Verdict::Unknown(reason!("Talos lists no container runtime").into());
+        return RuleVerdict::Unknown(reason!("Talos lists no container runtime").into());
     }
-    match ill(services) {
-        None => Verdict::Clear,
+    match find_unhealthy_runtime(services) {
+        None => RuleVerdict::Clear,
         Some(service) if !service.is_running() => {
-            Verdict::raised(format!("Talos reports {} as {}", service.id, service.state))
+            RuleVerdict::raised(format!("Talos reports {} as {}", service.id, service.state))
         }
-        Some(service) if view.seen_once => Verdict::Unknown(
+        Some(service) if view.one_shot => RuleVerdict::Unknown(
             reason!(
                 "{service} missed its last health check; one look cannot tell whether that lasts",
                 service = &service.id
             )
             .into(),
         ),
-        Some(service) => Verdict::raised(format!("Talos reports {} as running but unhealthy", service.id)),
+        Some(service) => RuleVerdict::raised(format!("Talos reports {} as running but unhealthy", service.id)),
     }
 }
 
-/// The container runtime that does not work, as Talos reports.
-pub(super) fn ill(services: &TalosServices) -> Option<&Service> {
-    let mut listed = RUNTIMES.iter().filter_map(|id| services.service(id));
-    listed.find(|service| !service.is_running() || service.healthy == Some(false))
+/// Returns the container runtime that Talos reports as stopped or unhealthy.
+pub(super) fn find_unhealthy_runtime(services: &TalosServices) -> Option<&TalosService> {
+    let mut runtimes = RUNTIMES.iter().filter_map(|id| services.service(id));
+    runtimes.find(|service| !service.is_running() || service.healthy == Some(false))
 }

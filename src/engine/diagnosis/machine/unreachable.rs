@@ -1,61 +1,61 @@
-//! A machine that does not answer on any port: neither its programs nor its kernel do.
+//! A machine that does not respond on any port, not even at the kernel level.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{ProbeKind, Seen};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, ProbeOutcome};
 use crate::reason::reason;
-use crate::view::{Look, View};
+use crate::view::{ClusterView, ProbeLookup};
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "machine-unreachable",
-    meaning: "the ports of Talos (50000), etcd (2379) and the API server (6443) time out. The machine is off or frozen, or a firewall drops the traffic",
+    description: "the ports of Talos (50000), etcd (2379) and the API server (6443) time out. The machine is off or frozen, or a firewall drops the traffic",
     title: "{node} does not answer on any port",
-    next: &[
+    next_steps: &[
         "Check the power and console of {node}, on {own-host} with `qm status {vm}`. If it is frozen, power-cycle it.",
         "If it runs, check the network and the firewall between defib and {address}: `ping {address}`.",
     ],
-    without_talos: &[],
-    part: Component::Machine,
-    ill: Ill::Dead,
-    class: Class::Degraded(Loss::Api),
+    non_talos_steps: &[],
+    component: Component::Machine,
+    failure_mode: FailureMode::Exited,
+    class: Severity::Degraded(NodeLoss::Api),
     tags: &[],
-    scope: Scope::Node,
-    reads: KINDS,
-    // Three protocols have failed by then. Each was asked at once when the first one failed.
-    timing: Timing::ms(700, 2_000),
+    scope: RuleScope::Node,
+    probe_kinds: DIRECT_PROBES,
+    // Three protocols have failed by then: all are probed as soon as the first one fails.
+    timing: DebounceTiming::from_millis(700, 2_000),
     thresholds: &[],
     assess,
 };
 
 /// The probes that dial the machine's own address.
-const KINDS: &[ProbeKind] = &[ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
+const DIRECT_PROBES: &[ProbeKind] = &[ProbeKind::TalosServices, ProbeKind::EtcdStatus, ProbeKind::Apiserver];
 
-fn assess(view: &View<'_>, subject: &Subject, _: bool) -> Verdict {
-    let Subject::Node(node) = subject else { return Verdict::Clear };
-    let mut mute = Vec::new();
-    let mut unseen = None;
-    for &kind in KINDS {
-        match view.look_node(node, kind) {
-            Look::NotAsked => {}
-            Look::Fresh(observation) if observation.seen.answered() => return Verdict::Clear,
-            Look::Fresh(observation) => match &observation.seen {
-                Seen::Unhealthy(failure) => mute.push(failure.to_string()),
-                _ => unseen = unseen.or(view.look_node(node, kind).unknown(kind)),
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, _: bool) -> RuleVerdict {
+    let FindingSubject::Node(node) = subject else { return RuleVerdict::Clear };
+    let mut failures = Vec::new();
+    let mut unknown = None;
+    for &kind in DIRECT_PROBES {
+        match view.lookup_node(node, kind) {
+            ProbeLookup::NotConfigured => {}
+            ProbeLookup::Fresh(observation) if observation.outcome.has_responded() => return RuleVerdict::Clear,
+            ProbeLookup::Fresh(observation) => match &observation.outcome {
+                ProbeOutcome::Unhealthy(failure) => failures.push(failure.to_string()),
+                _ => unknown = unknown.or(view.lookup_node(node, kind).unknown_reason(kind)),
             },
-            look => unseen = unseen.or(look.unknown(kind)),
+            lookup => unknown = unknown.or(lookup.unknown_reason(kind)),
         }
     }
-    match unseen {
-        None if !mute.is_empty() => {
+    match unknown {
+        None if !failures.is_empty() => {
             let stage = view.last_stage(node).filter(|stage| *stage != "running");
             let stage = stage.map(|stage| format!("; Talos last reported the stage {stage}"));
-            let meant = stage.is_some();
-            mute.sort_unstable();
-            mute.dedup();
-            Verdict::raised(mute.join(", ") + &stage.unwrap_or_default()).own_reason(meant)
+            let is_planned = stage.is_some();
+            failures.sort_unstable();
+            failures.dedup();
+            RuleVerdict::raised(failures.join(", ") + &stage.unwrap_or_default()).with_self_explained(is_planned)
         }
-        None => Verdict::Unknown(reason!("defib has no credential to ask it").into()),
-        Some(why) => Verdict::Unknown(why),
+        None => RuleVerdict::Unknown(reason!("defib has no credential to ask it").into()),
+        Some(reason) => RuleVerdict::Unknown(reason),
     }
 }

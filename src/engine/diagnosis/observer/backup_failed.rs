@@ -1,34 +1,34 @@
 //! The last scheduled snapshot of etcd failed. The next one may fail, too.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "backup-failed",
-    meaning: "the last scheduled etcd snapshot could not be taken or saved. Checked only where `snapshots` is configured",
+    description: "the last scheduled etcd snapshot could not be taken or saved. Checked only where `snapshots` is configured",
     title: "the last snapshot of etcd failed",
-    next: &["Take one now: `defib snapshot`. It shows what is wrong."],
-    without_talos: &[],
-    part: Component::Own,
-    ill: Ill::Apart,
-    class: Class::Risk,
+    next_steps: &["Take one now: `defib snapshot`. It shows what is wrong."],
+    non_talos_steps: &[],
+    component: Component::ObserverHost,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Snapshots],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Snapshots],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     match view.snapshots() {
-        Err(why) => Verdict::Unknown(why),
-        Ok(snapshots) => match &snapshots.failed {
-            Some(why) => Verdict::raised(why.clone()),
-            None => Verdict::Clear,
+        Err(reason) => RuleVerdict::Unknown(reason),
+        Ok(snapshots) => match &snapshots.last_error {
+            Some(error) => RuleVerdict::raised(error.clone()),
+            None => RuleVerdict::Clear,
         },
     }
 }

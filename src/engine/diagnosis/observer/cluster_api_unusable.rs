@@ -1,48 +1,50 @@
-//! defib cannot read Cluster API, or finds no Machine for a node. That blocks nothing, so people must know of it.
+//! defib cannot read Cluster API, or finds no Machine for a node. That blocks no repair, so the operator must be told.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Facts, ProbeKind};
-use crate::view::{Look, View};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeData, ProbeKind};
+use crate::view::{ClusterView, ProbeLookup};
 
-const KIND: ProbeKind = ProbeKind::ClusterApi;
+const PROBE_KIND: ProbeKind = ProbeKind::ClusterApi;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "cluster-api-unusable",
-    meaning: "the management cluster does not answer, refuses defib, or has no Machine for a node. Its last answer counts for an hour. After that, defib may repair a node that Cluster API has paused or will replace",
+    description: "the management cluster does not answer, refuses defib, or has no Machine for a node. Its last answer counts for an hour. After that, defib may repair a node that Cluster API has paused or will replace",
     title: "defib cannot see what Cluster API does",
-    next: &[
+    next_steps: &[
         "If the management cluster works, check `cluster-api` in defib.yaml, and the role of its user (docs/cluster-api.md).",
         "If a node has no Machine, give the node the name or the address of its Machine in defib.yaml.",
     ],
-    without_talos: &[],
-    part: Component::Own,
-    ill: Ill::Apart,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::ObserverHost,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[KIND],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[PROBE_KIND],
     // The management cluster's API server may restart.
-    timing: Timing::ms(60_000, 5_000),
+    timing: DebounceTiming::from_millis(60_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let mut unlisted = Vec::new();
     for node in view.nodes() {
-        let look = view.look_node(node, KIND);
-        match (look, look.facts()) {
-            (Look::Fresh(_), None) => return Verdict::raised(look.why(KIND).to_string()),
-            (_, None) => return Verdict::Unknown(look.why(KIND)),
-            (_, Some(Facts::ClusterApi(marks))) if marks.unlisted => unlisted.push(node),
+        let lookup = view.lookup_node(node, PROBE_KIND);
+        match (lookup, lookup.facts()) {
+            (ProbeLookup::Fresh(_), None) => {
+                return RuleVerdict::raised(lookup.no_facts_reason(PROBE_KIND).to_string());
+            }
+            (_, None) => return RuleVerdict::Unknown(lookup.no_facts_reason(PROBE_KIND)),
+            (_, Some(ProbeData::ClusterApi(marks))) if marks.unlisted => unlisted.push(node),
             _ => {}
         }
     }
     unlisted.retain(|node| view.cluster_api(node).is_none_or(|(marks, _)| !marks.is_removed()));
     match Vec::from_iter(unlisted.into_iter().map(String::as_str)).join(", ") {
-        none if none.is_empty() => Verdict::Clear,
-        nodes => Verdict::raised(format!("no control-plane Machine has the name or the address of {nodes}")),
+        names if names.is_empty() => RuleVerdict::Clear,
+        nodes => RuleVerdict::raised(format!("no control-plane Machine has the name or the address of {nodes}")),
     }
 }

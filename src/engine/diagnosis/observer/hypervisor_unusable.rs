@@ -1,65 +1,73 @@
-//! A hypervisor that defib cannot use: it refuses a token, its certificate is not trusted, no endpoint answers, or a
-//! node's virtual machine is not found there. A token expires and a certificate is renewed on a quiet day. Nothing else
-//! would say so before a repair fails.
+//! A hypervisor that defib cannot use: it rejects a token, its certificate is not trusted, no endpoint responds, or a
+//! node's VM is not found. Tokens expire and certificates are renewed between outages, and nothing else would report
+//! that before a repair fails.
 
-use crate::diagnosis::{Component, Ill, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::look::Look;
-use crate::observation::{Failure, HypervisorHost, NodeName, Obeys, ProbeKind, Seen, Why};
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{
+    HypervisorHost, NodeName, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause, VmPermissions,
+};
+use crate::probe_lookup::ProbeLookup;
+use crate::view::ClusterView;
 
-const KIND: ProbeKind = ProbeKind::HypervisorHost;
+const PROBE_KIND: ProbeKind = ProbeKind::HypervisorHost;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "hypervisor-unusable",
-    meaning: "Proxmox VE refuses a token of defib's, defib does not trust Proxmox's certificate, no endpoint answers, or a node's VM is not found. So defib cannot see the hosts and the VMs under the nodes, or cannot repair them",
+    description: "Proxmox VE refuses a token of defib's, defib does not trust Proxmox's certificate, no endpoint answers, or a node's VM is not found. So defib cannot see the hosts and the VMs under the nodes, or cannot repair them",
     title: "defib cannot use the hypervisor",
-    next: &[
+    next_steps: &[
         "If Proxmox refuses a token, write its secret into its file again. If the secret is lost, or a privilege is missing, run the commands that `defib credentials proxmox` prints.",
         "If defib does not trust the certificate, write its CA or its fingerprint under `hypervisors:` in defib.yaml. If no endpoint answers, open TCP port 8006 for defib's host.",
         "If a VM is not found, write its number for the node in defib.yaml, such as `vm: 101`. `qm list` on its host shows it.",
     ],
-    without_talos: &[],
-    part: Component::Own,
-    ill: Ill::Apart,
-    class: Class::Risk,
-    tags: &[Tag::Blinds],
-    scope: Scope::Cluster,
-    reads: &[KIND],
-    // A machine that migrates is on no host for a moment.
-    timing: Timing::ms(30_000, 5_000),
+    non_talos_steps: &[],
+    component: Component::ObserverHost,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Risk,
+    tags: &[RuleTag::HidesState],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[PROBE_KIND],
+    // A migrating VM is briefly on no host.
+    timing: DebounceTiming::from_millis(30_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let nodes = || view.nodes().iter();
-    if let Some(said) = nodes().find_map(|node| trouble(view, node)) {
-        return Verdict::raised(said);
+    if let Some(message) = nodes().find_map(|node| access_problem(view, node)) {
+        return RuleVerdict::raised(message);
     }
     let hosts = || nodes().filter_map(|node| view.get::<HypervisorHost>(node).ok());
-    let refuses = |host: &HypervisorHost| match &host.obeys {
-        Obeys::Refuses(said) => Some(format!("Proxmox refuses the token that acts: {said}")),
-        Obeys::Yes | Obeys::OnlyPower | Obeys::NoToken => None,
+    let token_refusal = |host: &HypervisorHost| match &host.permissions {
+        VmPermissions::Denied(message) => Some(format!("Proxmox refuses the token that acts: {message}")),
+        VmPermissions::Full | VmPermissions::PowerOnly | VmPermissions::NoToken => None,
     };
-    if let Some(said) = hosts().find_map(refuses) {
-        return Verdict::raised(said);
+    if let Some(message) = hosts().find_map(token_refusal) {
+        return RuleVerdict::raised(message);
     }
-    // The nodes share one hypervisor and its tokens, so one answer is enough for all.
+    // The nodes share one hypervisor and its tokens, so one response is enough for all.
     match (hosts().next(), view.nodes().first()) {
-        (None, Some(node)) => Verdict::Unknown(view.why(node, KIND).of(node)),
-        _ => Verdict::Clear,
+        (None, Some(node)) => RuleVerdict::Unknown(view.unknown_reason(node, PROBE_KIND).on_node(node)),
+        _ => RuleVerdict::Clear,
     }
 }
 
-/// What keeps defib from knowing this node's host, although the host itself may be healthy.
-fn trouble(view: &View<'_>, node: &NodeName) -> Option<String> {
-    let Look::Fresh(seen) = view.look_node(node, KIND) else { return None };
-    match &seen.seen {
-        Seen::Unhealthy(Failure::Tls { detail, .. }) => Some(format!("defib does not trust Proxmox: {detail}")),
-        Seen::Unknown(Why::Unauthorized(said)) => Some(format!("Proxmox refuses the token that watches: {said}")),
-        Seen::Unknown(Why::OwnSide(text)) => Some(text.clone()),
-        Seen::Healthy(_) | Seen::Unhealthy(_) | Seen::Unknown(Why::NoCredential | Why::Unreadable(_)) => None,
+/// Returns what prevents defib from querying this node's host, although the host itself may be healthy.
+fn access_problem(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    let ProbeLookup::Fresh(observation) = view.lookup_node(node, PROBE_KIND) else { return None };
+    match &observation.outcome {
+        ProbeOutcome::Unhealthy(ProbeFailure::Tls { detail, .. }) => {
+            Some(format!("defib does not trust Proxmox: {detail}"))
+        }
+        ProbeOutcome::Unknown(UnknownCause::Unauthorized(message)) => {
+            Some(format!("Proxmox refuses the token that watches: {message}"))
+        }
+        ProbeOutcome::Unknown(UnknownCause::LocalError(text)) => Some(text.clone()),
+        ProbeOutcome::Healthy(_)
+        | ProbeOutcome::Unhealthy(_)
+        | ProbeOutcome::Unknown(UnknownCause::NoCredential | UnknownCause::Unreadable(_)) => None,
     }
 }

@@ -1,74 +1,78 @@
-//! Nothing answers at all: defib is cut off, not the cluster.
+//! Nothing responds at all: defib is cut off, not the cluster.
 //!
-//! Any answer disproves that: from a network check address, from a target of this cluster, or from one of another
-//! cluster. An answer that reports an error counts, too.
+//! Any response disproves that: from a network check address, or from a target of any cluster. An error response
+//! counts, too.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Loss, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Observation, Path, ProbeKind, Seen, Target, Why};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, NodeLoss, RuleScope, RuleVerdict, Severity};
+use crate::observation::{Observation, ProbeKind, ProbeOutcome, ProbePath, ProbeTarget, UnknownCause};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "observer-isolated",
-    meaning: "neither the cluster nor the network check addresses (`canaries`) answer. defib's own network is probably down. The cluster may be fine",
+    description: "neither the cluster nor the network check addresses (`canaries`) answer. defib's own network is probably down. The cluster may be fine",
     title: "defib is cut off from the network",
-    next: &[
+    next_steps: &[
         "Check the network of defib's host: `ip route`, then `ping` its gateway. defib judges the cluster again as soon as anything answers.",
     ],
-    without_talos: &[],
-    part: Component::Sight,
-    ill: Ill::Away,
-    class: Class::Degraded(Loss::Spare),
+    non_talos_steps: &[],
+    component: Component::ObserverNetwork,
+    failure_mode: FailureMode::Unavailable,
+    class: Severity::Degraded(NodeLoss::Redundancy),
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Canary],
-    timing: Timing::ms(0, 3_000),
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Canary],
+    timing: DebounceTiming::from_millis(0, 3_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    if view.elsewhere.answers {
-        return Verdict::Clear;
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    if view.fleet.any_responds {
+        return RuleVerdict::Clear;
     }
-    if answers(view) > 0 {
-        return Verdict::Clear;
+    if count_responses(view) > 0 {
+        return RuleVerdict::Clear;
     }
-    let own_side = |seen: &&Observation| matches!(seen.seen, Seen::Unknown(Why::OwnSide(_)));
-    let mute = present(view).filter(|seen| !own_side(seen)).count();
-    if mute == 0 && view.elsewhere.canaries_mute == 0 {
-        let why = present(view).find_map(|seen| match &seen.seen {
-            Seen::Unknown(why @ Why::OwnSide(_)) => {
-                Some(reason!("no probe left this host: {why}", why = why.to_string()))
+    let is_local_failure =
+        |observation: &&Observation| matches!(observation.outcome, ProbeOutcome::Unknown(UnknownCause::LocalError(_)));
+    let unanswered = recent_observations(view).filter(|observation| !is_local_failure(observation)).count();
+    if unanswered == 0 && view.fleet.network_checks_failed == 0 {
+        let local_reason = recent_observations(view).find_map(|observation| match &observation.outcome {
+            ProbeOutcome::Unknown(cause @ UnknownCause::LocalError(_)) => {
+                Some(reason!("no probe left this host: {why}", why = cause.to_string()))
             }
             _ => None,
         });
-        return Verdict::Unknown(why.unwrap_or_else(|| reason!("nothing has been checked yet")).into());
+        return RuleVerdict::Unknown(local_reason.unwrap_or_else(|| reason!("nothing has been checked yet")).into());
     }
-    if view.elsewhere.canaries > view.elsewhere.canaries_mute {
-        return Verdict::Unknown(reason!("not all canaries have been checked yet").into());
+    if view.fleet.network_checks > view.fleet.network_checks_failed {
+        return RuleVerdict::Unknown(reason!("not all canaries have been checked yet").into());
     }
-    Verdict::raised(match view.elsewhere.canaries {
-        0 => format!("0 of {mute} probes are answered; no `canaries` are configured"),
-        canaries => format!("0 of {mute} probes and 0 of {canaries} canaries are answered"),
+    RuleVerdict::raised(match view.fleet.network_checks {
+        0 => format!("0 of {unanswered} probes are answered; no `canaries` are configured"),
+        canaries => format!("0 of {unanswered} probes and 0 of {canaries} canaries are answered"),
     })
 }
 
-/// The recent results of probes that went over a network. A result of a probe that is seldom asked stays valid for
-/// long, so it says nothing about now. What defib reads on its own disk says nothing about the network. Hypervisors are
-/// seldom asked, too, but may be all that still answers. So their results count for as long as if they were asked as
-/// often as a network check address.
-fn present<'a>(view: &View<'a>) -> impl Iterator<Item = &'a Observation> {
-    let (now, often) = (view.now, ProbeKind::Canary.every());
-    let lately = move |kind: ProbeKind| kind.max_age().min(often * 2 + kind.deadline());
-    let fresh = view.world.all().filter(move |seen| now.since(seen.at) <= lately(seen.kind));
-    let counts = move |kind: ProbeKind| kind.every() <= often || kind.spec().path == Path::Hypervisor;
-    fresh.filter(move |seen| counts(seen.kind) && !matches!(seen.target, Target::Own(_)))
+/// Returns the recent results of network probes. Excludes infrequent probes, whose results stay valid for long and say
+/// nothing about the present, and reads from defib's own disk. Hypervisor probes are infrequent too, but may be the
+/// only ones that still get a response, so their results count for as long as those of a network check.
+fn recent_observations<'a>(view: &ClusterView<'a>) -> impl Iterator<Item = &'a Observation> {
+    let (now, check_interval) = (view.now, ProbeKind::Canary.interval());
+    let max_age = move |kind: ProbeKind| kind.max_age().min(check_interval * 2 + kind.deadline());
+    let fresh =
+        view.store.iter().filter(move |observation| now.since(observation.finished_at) <= max_age(observation.kind));
+    let is_relevant =
+        move |kind: ProbeKind| kind.interval() <= check_interval || kind.spec().path == ProbePath::Hypervisor;
+    fresh.filter(move |observation| {
+        is_relevant(observation.kind) && !matches!(observation.target, ProbeTarget::Local(_))
+    })
 }
 
-/// How many of those probes were answered.
-pub(crate) fn answers(view: &View<'_>) -> usize {
-    present(view).filter(|seen| seen.seen.answered()).count()
+/// Returns how many recent network probes got a response.
+pub(crate) fn count_responses(view: &ClusterView<'_>) -> usize {
+    recent_observations(view).filter(|observation| observation.outcome.has_responded()).count()
 }

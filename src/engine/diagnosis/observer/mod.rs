@@ -1,4 +1,4 @@
-//! Conditions of defib itself: its network, its host, its certificates, its configuration and its safety nets.
+//! Diagnosis rules for defib itself: its network, host, certificates, configuration and subsystems.
 
 pub(super) mod backup_failed;
 pub(super) mod backup_stale;

@@ -3,29 +3,29 @@
 //!
 //! An older version may have accepted the same file, so defib starts with it.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "playbook-not-allowed",
-    meaning: "`arm` or `arm-unproven` lists a playbook that defib will not run by itself: it is unproven and stands in `arm`, it steps back for one of yours, or it needs a token that may act on VMs",
+    description: "`arm` or `arm-unproven` lists a playbook that defib will not run by itself: it is unproven and stands in `arm`, it steps back for one of yours, or it needs a token that may act on VMs",
     title: "defib.yaml lists a playbook that defib will not run by itself",
-    next: &["See what to write in defib.yaml: `defib config check`.", "Then load the file: `defib reload`."],
-    without_talos: &[],
-    part: Component::Own,
-    ill: Ill::Apart,
-    class: Class::Risk,
+    next_steps: &["See what to write in defib.yaml: `defib config check`.", "Then load the file: `defib reload`."],
+    non_talos_steps: &[],
+    component: Component::ObserverHost,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Cluster,
+    probe_kinds: &[],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    let listed = &view.settings.not_armed;
-    if listed.is_empty() { Verdict::Clear } else { Verdict::raised(listed.join(". ")) }
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    let problems = &view.settings.disallowed_reasons;
+    if problems.is_empty() { RuleVerdict::Clear } else { RuleVerdict::raised(problems.join(". ")) }
 }

@@ -1,58 +1,60 @@
 //! A certificate of defib with more rights than defib ever needs: whoever steals it controls the cluster.
 //!
-//! By itself, defib needs at most `os:operator` in Talos. In Talos's table of roles, only `os:admin` may reset a
-//! machine, read its secrets and upgrade it. An operator who has a member replaced gives defib such a certificate for
-//! that. In Kubernetes defib needs no right at all, because `/readyz` and `/livez` are open to everybody. That defib
-//! does not use more rights protects nobody; a certificate without them does.
+//! For automatic repairs, defib needs at most `os:operator` in Talos. Only `os:admin` may reset a machine, read its
+//! secrets and upgrade it; an operator supplies such a certificate to replace a member. In Kubernetes defib needs no
+//! permissions, because `/readyz` and `/livez` are public. Leaving permissions unused protects nobody; a certificate
+//! without them does.
 
-use crate::diagnosis::without_talos::ISSUE;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Credential, ProbeKind};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::without_talos::ISSUE_CREDENTIALS;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{CredentialInfo, ProbeKind};
 use crate::reason::{UnknownReason, reason};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "role-too-strong",
-    meaning: "defib's certificate has the role os:admin in Talos or the group system:masters in Kubernetes. Whoever steals it controls the cluster, and defib needs neither for what it does by itself",
+    description: "defib's certificate has the role os:admin in Talos or the group system:masters in Kubernetes. Whoever steals it controls the cluster, and defib needs neither for what it does by itself",
     title: "a certificate of defib has more rights than defib needs",
-    next: &[
+    next_steps: &[
         "Use a certificate with fewer rights.",
         "For Talos: `talosctl -n {any} config new new-config --roles=os:operator --crt-ttl 8760h`.",
         "For Kubernetes: `defib credentials issue --from controlplane.yaml --out pki --force`.",
     ],
-    without_talos: &["Use a certificate with fewer rights.", ISSUE],
-    part: Component::Own,
-    ill: Ill::Apart,
-    class: Class::Advice,
+    non_talos_steps: &["Use a certificate with fewer rights.", ISSUE_CREDENTIALS],
+    component: Component::ObserverHost,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Advice,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Credentials],
-    timing: Timing::ms(0, 0),
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Credentials],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-/// The role or group that may do everything, with its system.
-const STRONG: [(&str, &str); 2] = [("talos", "os:admin"), ("kubernetes", "system:masters")];
+/// The administrator role or group of each system.
+const ADMIN_GROUPS: [(&str, &str); 2] = [("talos", "os:admin"), ("kubernetes", "system:masters")];
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     let credentials = match view.credentials() {
         Ok(credentials) => credentials,
-        Err(why) => return Verdict::Unknown(why),
+        Err(reason) => return RuleVerdict::Unknown(reason),
     };
-    let strong = |one: &Credential| {
-        let has = |(what, group): &&(&str, &str)| one.what == *what && one.groups.iter().any(|own| own == group);
-        STRONG.iter().find(has).map(|(what, group)| format!("for {what} has {group}"))
+    let describe_admin_group = |credential: &CredentialInfo| {
+        let has_group = |(system, group): &&(&str, &str)| {
+            credential.purpose == *system && credential.groups.iter().any(|granted| granted == group)
+        };
+        ADMIN_GROUPS.iter().find(has_group).map(|(system, group)| format!("for {system} has {group}"))
     };
-    let found: Vec<_> = credentials.iter().filter_map(strong).collect();
-    match (found.is_empty(), credentials.iter().find(|one| one.not_after.is_none())) {
-        (false, _) => Verdict::raised(format!("defib's certificate {}", found.join("; the one "))),
+    let found: Vec<_> = credentials.iter().filter_map(describe_admin_group).collect();
+    match (found.is_empty(), credentials.iter().find(|credential| credential.not_after.is_none())) {
+        (false, _) => RuleVerdict::raised(format!("defib's certificate {}", found.join("; the one "))),
         (true, Some(unread)) => {
-            let reason = reason!("the certificate for {name} has not been read", name = &unread.what);
-            Verdict::Unknown(UnknownReason::Lacks(ProbeKind::Credentials, reason))
+            let reason = reason!("the certificate for {name} has not been read", name = &unread.purpose);
+            RuleVerdict::Unknown(UnknownReason::MissingData(ProbeKind::Credentials, reason))
         }
-        (true, None) => Verdict::Clear,
+        (true, None) => RuleVerdict::Clear,
     }
 }

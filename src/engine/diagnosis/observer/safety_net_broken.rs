@@ -1,42 +1,42 @@
-//! A safety net that is configured does not work. People need it only in an outage, so nobody notices that before.
+//! A configured subsystem that is only needed in an outage does not work. Nobody would notice before the outage.
 //!
-//! The receivers and `metrics-listen` serve all clusters, so the finding opens in each. Left out: snapshots, which have
-//! findings of their own.
+//! The receivers and `metrics-listen` serve all clusters, so the finding opens in each. Does not cover snapshots, which
+//! have their own findings.
 
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Facts, ProbeKind, Target};
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeData, ProbeKind, ProbeTarget};
+use crate::view::ClusterView;
 
-const KIND: ProbeKind = ProbeKind::SafetyNets;
+const PROBE_KIND: ProbeKind = ProbeKind::SafetyNets;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "safety-net-broken",
-    meaning: "the API fallback cannot listen, its kubeconfig cannot be written, a receiver has not accepted the last message or heartbeat, `metrics-listen` cannot listen or has no valid certificate, or the machines' logs cannot be received",
+    description: "the API fallback cannot listen, its kubeconfig cannot be written, a receiver has not accepted the last message or heartbeat, `metrics-listen` cannot listen or has no valid certificate, or the machines' logs cannot be received",
     title: "a safety net of defib does not work, and will be missing in an outage",
-    next: &[
+    next_steps: &[
         "Check the files that defib.yaml names: `defib config check`.",
         "See what each receiver answers: `defib notify test`.",
     ],
-    without_talos: &[],
-    part: Component::Own,
-    ill: Ill::Apart,
-    class: Class::Risk,
+    non_talos_steps: &[],
+    component: Component::ObserverHost,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[KIND],
-    // A message is sent again three times within 10 s, and a listener needs less after a reload.
-    timing: Timing::ms(10_000, 0),
+    scope: RuleScope::Cluster,
+    probe_kinds: &[PROBE_KIND],
+    // A message is retried three times within 10 s, and a listener restarts faster after a reload.
+    timing: DebounceTiming::from_millis(10_000, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    let look = view.look(&Target::Own(view.cluster.clone()), KIND);
-    match look.facts() {
-        Some(Facts::SafetyNets(nets)) if nets.broken.is_empty() => Verdict::Clear,
-        Some(Facts::SafetyNets(nets)) => Verdict::raised(nets.broken.join("; ")),
-        _ => Verdict::Unknown(look.why(KIND)),
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    let lookup = view.lookup(&ProbeTarget::Local(view.cluster.clone()), PROBE_KIND);
+    match lookup.facts() {
+        Some(ProbeData::SafetyNets(health)) if health.problems.is_empty() => RuleVerdict::Clear,
+        Some(ProbeData::SafetyNets(health)) => RuleVerdict::raised(health.problems.join("; ")),
+        _ => RuleVerdict::Unknown(lookup.no_facts_reason(PROBE_KIND)),
     }
 }

@@ -3,42 +3,45 @@
 //! Talos's own documentation warns of that: the VIP needs etcd, and Talos's API must work without it. defib connects to
 //! each machine directly, whatever the file says. People and scripts that use the same file do not.
 
-use crate::diagnosis::{Component, Ill, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::ProbeKind;
 use crate::reason::{UnknownReason, reason};
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "talosconfig-uses-vip",
-    meaning: "the talosconfig names the virtual address (VIP) as an endpoint. When that address is lost, `talosctl` fails, too",
+    description: "the talosconfig names the virtual address (VIP) as an endpoint. When that address is lost, `talosctl` fails, too",
     title: "the talosconfig uses the virtual address (VIP) as an endpoint",
-    next: &["Use the nodes' own addresses: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
-    without_talos: &[],
-    part: Component::Own,
-    ill: Ill::Apart,
-    class: Class::Advice,
-    tags: &[Tag::OnlyWithTalos],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Credentials],
-    timing: Timing::ms(0, 0),
+    next_steps: &["Use the nodes' own addresses: `talosctl config endpoint ADDRESS ADDRESS ADDRESS`."],
+    non_talos_steps: &[],
+    component: Component::ObserverHost,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Advice,
+    tags: &[RuleTag::OnlyWithTalos],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Credentials],
+    timing: DebounceTiming::from_millis(0, 0),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     match view.credentials() {
-        Err(why) => Verdict::Unknown(why),
-        Ok(credentials) if credentials.iter().any(|one| one.names_vip) => {
-            Verdict::raised("its endpoints include the VIP".to_owned())
+        Err(reason) => RuleVerdict::Unknown(reason),
+        Ok(credentials) if credentials.iter().any(|credential| credential.uses_vip) => {
+            RuleVerdict::raised("its endpoints include the VIP".to_owned())
         }
-        Ok(credentials) => match credentials.iter().find(|one| one.what == "talos" && one.not_after.is_none()) {
-            Some(_) => Verdict::Unknown(UnknownReason::Lacks(
-                ProbeKind::Credentials,
-                reason!("the talosconfig has not been read"),
-            )),
-            None => Verdict::Clear,
-        },
+        Ok(credentials) => {
+            match credentials.iter().find(|credential| credential.purpose == "talos" && credential.not_after.is_none())
+            {
+                Some(_) => RuleVerdict::Unknown(UnknownReason::MissingData(
+                    ProbeKind::Credentials,
+                    reason!("the talosconfig has not been read"),
+                )),
+                None => RuleVerdict::Clear,
+            }
+        }
     }
 }

@@ -8,61 +8,62 @@
 
 use std::collections::BTreeMap;
 
-use crate::diagnosis::{Component, Ill, Rule, Tag, servers, servers::Server};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag, servers, servers::NodeServer};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
 use crate::observation::{NodeName, TlsFault};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "trust-mismatch",
-    meaning: "the certificates of API servers, etcd or Talos do not come from the CA that defib was given, or name another server. defib cannot see how these servers are",
+    description: "the certificates of API servers, etcd or Talos do not come from the CA that defib was given, or name another server. defib cannot see how these servers are",
     title: "defib does not trust the certificates of some servers",
-    next: &[
+    next_steps: &[
         "Check the clock of defib's host: `date`.",
         "If the cluster has a new CA, give defib its file. If only one node differs, check which machine has its address.",
     ],
-    without_talos: &[],
-    part: Component::Own,
-    ill: Ill::Apart,
-    class: Class::Risk,
-    tags: &[Tag::Blinds],
-    scope: Scope::Cluster,
-    reads: servers::KINDS,
-    timing: Timing::ms(5_000, 5_000),
+    non_talos_steps: &[],
+    component: Component::ObserverHost,
+    failure_mode: FailureMode::Standalone,
+    class: Severity::Risk,
+    tags: &[RuleTag::HidesState],
+    scope: RuleScope::Cluster,
+    probe_kinds: servers::PROBE_KINDS,
+    timing: DebounceTiming::from_millis(5_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    if let Some(servers) = servers::clock_at_fault(view) {
-        return Verdict::raised(format!(
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    if let Some(servers) = servers::detect_wrong_clock(view) {
+        return RuleVerdict::raised(format!(
             "the certificates of {servers} come from unrelated CAs, and none is valid now: the clock of defib's host is probably wrong"
         ));
     }
-    let mismatches: Vec<_> = servers::ALL.into_iter().flat_map(|server| mismatches(view, server)).collect();
-    match servers::heard(view) {
-        _ if !mismatches.is_empty() => Verdict::raised(mismatches.join("; ")),
-        true => Verdict::Clear,
-        false => Verdict::Unknown(reason!("no server answers").into()),
+    let mismatches: Vec<_> =
+        servers::ALL_SERVERS.into_iter().flat_map(|server| describe_mismatches(view, server)).collect();
+    match servers::any_responded(view) {
+        _ if !mismatches.is_empty() => RuleVerdict::raised(mismatches.join("; ")),
+        true => RuleVerdict::Clear,
+        false => RuleVerdict::Unknown(reason!("no server answers").into()),
     }
 }
 
-fn mismatches(view: &View<'_>, server: &Server) -> Vec<String> {
+fn describe_mismatches(view: &ClusterView<'_>, server: &NodeServer) -> Vec<String> {
     let mut by_fault: BTreeMap<String, (Vec<&str>, &TlsFault)> = BTreeMap::new();
     for node in view.nodes() {
-        let Some((fault, detail)) = server.fault(view, node) else { continue };
+        let Some((fault, detail)) = server.tls_fault(view, node) else { continue };
         if !matches!(fault, TlsFault::Expired(_)) {
             by_fault.entry(detail.to_owned()).or_insert((Vec::new(), fault)).0.push(node);
         }
     }
-    let others_trusted = view.nodes().iter().any(|node| trusted(view, server, node));
-    let file = server.ours(view).and_then(|ours| ours.authority_file.as_deref());
-    let words = |(detail, (nodes, fault)): (String, (Vec<&str>, &TlsFault))| {
-        let what_it_means = match (fault, nodes.as_slice(), file) {
-            (TlsFault::UnknownAuthority(_) | TlsFault::WrongName, [alone], _) if others_trusted => {
-                format!(". The other nodes are trusted: another machine may answer at the address of {alone}")
+    let others_trusted = view.nodes().iter().any(|node| is_trusted(view, server, node));
+    let file = server.client_credential(view).and_then(|credential| credential.ca_file.as_deref());
+    let describe = |(detail, (nodes, fault)): (String, (Vec<&str>, &TlsFault))| {
+        let hint = match (fault, nodes.as_slice(), file) {
+            (TlsFault::UnknownAuthority(_) | TlsFault::WrongName, [only_node], _) if others_trusted => {
+                format!(". The other nodes are trusted: another machine may answer at the address of {only_node}")
             }
             (TlsFault::UnknownAuthority(_), _, Some(file)) => {
                 format!(". The CA has probably changed: put the new one into {file}")
@@ -70,11 +71,11 @@ fn mismatches(view: &View<'_>, server: &Server) -> Vec<String> {
             (TlsFault::UnknownAuthority(_), _, None) => ". The CA has probably changed".to_owned(),
             _ => String::new(),
         };
-        format!("{}{} on {}: {detail}{what_it_means}", server.name, server.port(view), nodes.join(", "))
+        format!("{}{} on {}: {detail}{hint}", server.name, server.port_suffix(view), nodes.join(", "))
     };
-    by_fault.into_iter().map(words).collect()
+    by_fault.into_iter().map(describe).collect()
 }
 
-fn trusted(view: &View<'_>, server: &Server, node: &NodeName) -> bool {
-    server.look(view, node).is_some_and(|look| look.lives())
+fn is_trusted(view: &ClusterView<'_>, server: &NodeServer, node: &NodeName) -> bool {
+    server.direct_lookup(view, node).is_some_and(|lookup| lookup.is_alive())
 }

@@ -1,65 +1,68 @@
 //! The VIP is on a node that defib does not reach, while the other members of etcd do.
 //!
-//! Silent to defib is not dead. The node lives, so it rightly keeps the VIP, and people may well reach it.
+//! A node that is unreachable from defib need not be down. This one is alive, so it rightly keeps the VIP, and clients
+//! may well reach it.
 
 use std::time::Duration;
 
-use crate::diagnosis::{Component, Ill, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{EtcdStatus, NodeName, ProbeKind, Target};
-use crate::time::Tick;
-use crate::view::{Look, View};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{EtcdStatus, NodeName, ProbeKind, ProbeTarget};
+use crate::time::MonotonicTime;
+use crate::view::{ClusterView, ProbeLookup};
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-hidden",
-    meaning: "defib reaches neither the VIP nor the node that holds it, but the other members of etcd hear that node. The network between defib and the node is broken. Others may still reach the API",
+    description: "defib reaches neither the VIP nor the node that holds it, but the other members of etcd hear that node. The network between defib and the node is broken. Others may still reach the API",
     title: "defib does not reach the virtual address (VIP), although its node works",
-    next: &[
+    next_steps: &[
         "See whether others reach it, from another machine: `kubectl -s https://{vip}:{vip-port} get nodes`.",
         "Check the network and the firewall between defib's host and that node.",
     ],
-    without_talos: &[],
-    part: Component::Vip,
-    ill: Ill::Aside,
-    class: Class::Risk,
-    tags: &[Tag::BypassVip],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Vip, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
-    timing: Timing::ms(1_000, 1_000),
+    non_talos_steps: &[],
+    component: Component::Vip,
+    failure_mode: FailureMode::SymptomOnly,
+    class: Severity::Risk,
+    tags: &[RuleTag::BypassVip],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Vip, ProbeKind::EtcdStatus, ProbeKind::EtcdReadLinearizable],
+    timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
 
 /// A slower read may have waited for the election of another leader.
-const WITHOUT_ELECTION: Duration = Duration::from_millis(500);
+const MAX_READ_WITHOUT_ELECTION: Duration = Duration::from_millis(500);
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    witness(view).map_or(Verdict::Clear, |(holder, peer)| {
-        Verdict::raised(format!("{holder} holds it, and etcd on {peer} hears {holder}"))
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    find_holder_and_witness(view).map_or(RuleVerdict::Clear, |(holder, peer)| {
+        RuleVerdict::raised(format!("{holder} holds it, and etcd on {peer} hears {holder}"))
     })
 }
 
-/// The last holder, and since when it does not answer, if nothing answers at the VIP either.
-pub(crate) fn silent_holder<'a>(view: &View<'a>) -> Option<(&'a NodeName, Tick)> {
-    let holder = view.world.windows.holder()?;
-    let since = view.world.hearing.of(holder).away_since?;
-    let mute = |look: Look<'_>| look.failure().is_some_and(|failure| !failure.proves_machine());
-    let vip = view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip);
-    (mute(vip) && mute(view.look_node(holder, ProbeKind::Apiserver))).then_some((holder, since))
+/// Returns the last VIP holder and since when it has been unresponsive, if nothing responds at the VIP either.
+pub(crate) fn unresponsive_holder<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, MonotonicTime)> {
+    let holder = view.store.windows.vip_holder()?;
+    let since = view.store.member_liveness.get(holder).unreachable_since?;
+    let is_unreachable = |lookup: ProbeLookup<'_>| lookup.failure().is_some_and(|failure| !failure.proves_machine_up());
+    let vip = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    (is_unreachable(vip) && is_unreachable(view.lookup_node(holder, ProbeKind::Apiserver))).then_some((holder, since))
 }
 
-/// Such a holder, and a node whose member has heard it since: it serves a read under that leader, or gets its messages.
-pub(super) fn witness<'a>(view: &View<'a>) -> Option<(&'a NodeName, &'a NodeName)> {
-    let (holder, since) = silent_holder(view)?;
-    let member = view.world.membership.id_of(holder)?;
-    let leads =
-        view.nodes().iter().filter_map(|node| view.get::<EtcdStatus>(node).ok()).all(|says| says.leader == member);
-    let hears = |peer: &&NodeName| {
-        let Look::Fresh(read) = view.look_node(peer, ProbeKind::EtcdReadLinearizable) else { return false };
-        let follows = leads && read.sent >= since && read.at.since(read.sent) < WITHOUT_ELECTION;
-        view.etcd_serving(peer)
-            && (follows || view.etcd_window(peer).is_ok() && view.world.windows.hears(peer, member, since))
+/// Returns the unresponsive holder and a peer whose member has had contact with it since: the peer serves a read under
+/// that leader, or receives its messages.
+pub(super) fn find_holder_and_witness<'a>(view: &ClusterView<'a>) -> Option<(&'a NodeName, &'a NodeName)> {
+    let (holder, since) = unresponsive_holder(view)?;
+    let member = view.store.membership.member_id(holder)?;
+    let is_leader =
+        view.nodes().iter().filter_map(|node| view.get::<EtcdStatus>(node).ok()).all(|status| status.leader == member);
+    let is_in_contact = |peer: &&NodeName| {
+        let ProbeLookup::Fresh(read) = view.lookup_node(peer, ProbeKind::EtcdReadLinearizable) else { return false };
+        let follows =
+            is_leader && read.sent_at >= since && read.finished_at.since(read.sent_at) < MAX_READ_WITHOUT_ELECTION;
+        view.is_etcd_serving(peer)
+            && (follows || view.etcd_window(peer).is_ok() && view.store.windows.has_received_from(peer, member, since))
     };
-    Some((holder, view.nodes().iter().filter(|peer| *peer != holder).find(hears)?))
+    Some((holder, view.nodes().iter().filter(|peer| *peer != holder).find(is_in_contact)?))
 }

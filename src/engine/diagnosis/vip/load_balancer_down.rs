@@ -2,56 +2,56 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::without_talos::USE_A_NODE;
-use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Facts, NodeName, ProbeKind, Target};
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::without_talos::USE_NODE_ADDRESS;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeData, ProbeKind, ProbeTarget};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "load-balancer-down",
-    meaning: "the control plane endpoint is a load balancer, or a DNS name with several addresses. It does not answer, or forwards to an API server that is not ready, while an API server is ready at its own address",
+    description: "the control plane endpoint is a load balancer, or a DNS name with several addresses. It does not answer, or forwards to an API server that is not ready, while an API server is ready at its own address",
     title: "the load balancer in front of the API servers does not work",
-    next: &[
-        USE_A_NODE,
+    next_steps: &[
+        USE_NODE_ADDRESS,
         "Check the load balancer and its backends. With HAProxy and keepalived, on each of their hosts: `systemctl status haproxy keepalived`.",
         "Check that the endpoint, {vip}, still points to it.",
     ],
-    without_talos: &[],
-    part: Component::Vip,
-    ill: Ill::Wrong,
-    class: Class::Outage,
-    tags: &[Tag::Stops(Impact::VipUnusable, "its load balancer does not work"), Tag::BypassVip],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Vip, ProbeKind::Apiserver],
-    timing: Timing::ms(1_000, 1_000),
+    non_talos_steps: &[],
+    component: Component::Vip,
+    failure_mode: FailureMode::Invalid,
+    class: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "its load balancer does not work"), RuleTag::BypassVip],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver],
+    timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
 
 /// A load balancer's health checks need this long to notice that an API server has become ready, or is no longer ready.
 /// HAProxy checks every 2 s by default, and needs two or three equal results.
-const HEALTH_CHECKS_WITHIN: Duration = Duration::from_secs(10);
+const HEALTH_CHECK_DELAY: Duration = Duration::from_secs(10);
 
-fn assess(view: &View<'_>, subject: &Subject, was_open: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, subject: &FindingSubject, was_open: bool) -> RuleVerdict {
     if view.load_balancer_port().is_none() {
-        return Verdict::Clear;
+        return RuleVerdict::Clear;
     }
-    let windows = &view.world.windows;
+    let windows = &view.store.windows;
     let is_settled = |node: &NodeName| {
-        was_open || windows.readiness_changed(node).is_none_or(|at| view.now.since(at) >= HEALTH_CHECKS_WITHIN)
+        was_open || windows.readiness_changed_at(node).is_none_or(|at| view.now.since(at) >= HEALTH_CHECK_DELAY)
     };
-    let ready = || view.nodes().iter().filter(|node| view.apiserver_ready(node));
-    let probe = view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip);
-    let is_lost = matches!((super::lost::RULE.assess)(view, subject, false), Verdict::Raised(_));
+    let ready = || view.nodes().iter().filter(|node| view.is_apiserver_ready(node));
+    let probe = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let is_lost = matches!((super::lost::RULE.assess)(view, subject, false), RuleVerdict::Raised(_));
     let fault = match (probe.facts(), probe.failure()) {
-        _ if !ready().any(is_settled) => return Verdict::Clear,
-        (Some(Facts::Vip(vip)), _) if !vip.ready && view.nodes().iter().all(is_settled) => {
+        _ if !ready().any(is_settled) => return RuleVerdict::Clear,
+        (Some(ProbeData::Vip(vip)), _) if !vip.ready && view.nodes().iter().all(is_settled) => {
             "it forwards to an API server that is not ready".to_owned()
         }
         (_, Some(failure)) if is_lost => failure.to_string(),
-        _ => return probe.unknown(ProbeKind::Vip).map_or(Verdict::Clear, Verdict::Unknown),
+        _ => return probe.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::Clear, RuleVerdict::Unknown),
     };
-    Verdict::raised(format!("{fault}, while {} of {} API servers are ready", ready().count(), view.nodes().len()))
+    RuleVerdict::raised(format!("{fault}, while {} of {} API servers are ready", ready().count(), view.nodes().len()))
 }

@@ -1,79 +1,88 @@
-//! No API server answers at the VIP.
+//! No API server responds at the VIP.
 
-use crate::diagnosis::without_talos::{HOLDER, USE_A_NODE};
-use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Failure, NodeName, ProbeKind, Stage, Target};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::without_talos::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeFailure, ProbeKind, ProbeTarget, TimeoutStage};
 use crate::reason::reason;
-use crate::view::View;
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-lost",
-    meaning: "no API server answers at the VIP. Whoever uses this address cannot reach the API",
+    description: "no API server answers at the VIP. Whoever uses this address cannot reach the API",
     title: "the API cannot be reached at the virtual address (VIP)",
-    next: &[
+    next_steps: &[
         "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.",
         "See which node holds the address: `talosctl -n {addresses} get addresses | grep -F ' {vip-address}/'`.",
         "If one does, check its network. If none does, see why: `talosctl -n {addresses} logs controller-runtime`, or the log of kube-vip.",
     ],
-    without_talos: &[
-        USE_A_NODE,
-        HOLDER,
+    non_talos_steps: &[
+        USE_NODE_ADDRESS,
+        FIND_VIP_HOLDER,
         "If none does, see the log of what moves it: `crictl logs --tail 50 $(crictl ps -l -q --name '^kube-vip$')` or `journalctl -u keepalived -n 50`.",
     ],
-    part: Component::Vip,
-    ill: Ill::Silent,
-    class: Class::Outage,
-    tags: &[Tag::Stops(Impact::VipUnreachable, ""), Tag::BypassVip],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::TalosServices, ProbeKind::EtcdStatus],
-    // The first missing answer begins a burst, so defib asks again within this time.
-    timing: Timing::ms(1_000, 1_000),
+    component: Component::Vip,
+    failure_mode: FailureMode::Unresponsive,
+    class: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::VipUnreachable, ""), RuleTag::BypassVip],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::TalosServices, ProbeKind::EtcdStatus],
+    // The first missing response starts a probe burst, so defib probes again within this time.
+    timing: DebounceTiming::from_millis(1_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    let look = view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip);
-    if look.lives() || look.listens() || super::hidden::witness(view).is_some() {
-        return Verdict::Clear;
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    if lookup.is_alive() || lookup.is_listening() || super::hidden::find_holder_and_witness(view).is_some() {
+        return RuleVerdict::Clear;
     }
-    match look.failure() {
-        // Some machine holds the VIP and answers: `vip-refuses` reports how.
-        Some(Failure::Status { .. }) => Verdict::Unknown(look.why(ProbeKind::Vip)),
-        Some(failure) if failure.is_unreadable() => match as_at_a_node(view, failure) {
-            true => Verdict::Unknown(look.why(ProbeKind::Vip)),
-            false => Verdict::raised(view.vip_stranger().map_or_else(String::new, |one| one.is)),
+    match lookup.failure() {
+        // Some machine holds the VIP and responds: `vip-refuses` reports how.
+        Some(ProbeFailure::Status { .. }) => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
+        Some(failure) if failure.is_inconclusive() => match node_fails_likewise(view, failure) {
+            true => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
+            false => {
+                RuleVerdict::raised(view.unexpected_vip_server().map_or_else(String::new, |server| server.description))
+            }
         },
-        Some(Failure::Timeout(Stage::Connect)) if port_is_closed_to_us(view) => {
+        Some(ProbeFailure::Timeout(TimeoutStage::Connect)) if is_port_filtered(view) => {
             let reason = reason!(
                 "the API server's port times out on every node, although nodes answer on other ports: a firewall may drop defib's traffic"
             );
-            Verdict::Unknown(reason.into())
+            RuleVerdict::Unknown(reason.into())
         }
-        Some(failure) => Verdict::raised(format!("no answer: {failure}")),
-        None => Verdict::Unknown(look.why(ProbeKind::Vip)),
+        Some(failure) => RuleVerdict::raised(format!("no answer: {failure}")),
+        None => RuleVerdict::Unknown(lookup.no_facts_reason(ProbeKind::Vip)),
     }
 }
 
-/// No API server's port accepts or refuses defib's connections, although nodes answer on other ports. Then the same is
-/// to be expected at the VIP, whoever holds it.
-fn port_is_closed_to_us(view: &View<'_>) -> bool {
-    let dropped = |node: &NodeName| {
-        matches!(view.look_node(node, ProbeKind::Apiserver).failure(), Some(Failure::Timeout(Stage::Connect)))
+/// Whether no API server port accepts or refuses defib's connections, although nodes respond on other ports. The same
+/// is then expected at the VIP, whichever node holds it.
+fn is_port_filtered(view: &ClusterView<'_>) -> bool {
+    let times_out = |node: &NodeName| {
+        matches!(
+            view.lookup_node(node, ProbeKind::Apiserver).failure(),
+            Some(ProbeFailure::Timeout(TimeoutStage::Connect))
+        )
     };
-    let elsewhere = |node: &NodeName| {
-        [ProbeKind::TalosServices, ProbeKind::EtcdStatus].into_iter().any(|kind| view.look_node(node, kind).answered())
+    let responds_on_other_port = |node: &NodeName| {
+        [ProbeKind::TalosServices, ProbeKind::EtcdStatus]
+            .into_iter()
+            .any(|kind| view.lookup_node(node, kind).has_responded())
     };
-    view.nodes().iter().all(dropped) && view.nodes().iter().any(elsewhere)
+    view.nodes().iter().all(times_out) && view.nodes().iter().any(responds_on_other_port)
 }
 
-/// An API server cannot be read at its own address either, for the same reason. So the VIP is not the fault.
-fn as_at_a_node(view: &View<'_>, failure: &Failure) -> bool {
-    let alike = |other: &Failure| match (failure, other) {
-        (Failure::Tls { fault, .. }, Failure::Tls { fault: other, .. }) => fault.is_like(other),
-        _ => failure.name() == other.name(),
+/// Whether an API server fails in the same way at its own address, in which case the VIP is not at fault.
+fn node_fails_likewise(view: &ClusterView<'_>, failure: &ProbeFailure) -> bool {
+    let is_same_failure = |node_failure: &ProbeFailure| match (failure, node_failure) {
+        (ProbeFailure::Tls { fault, .. }, ProbeFailure::Tls { fault: node_fault, .. }) => {
+            fault.has_same_cause(node_fault)
+        }
+        _ => failure.name() == node_failure.name(),
     };
-    view.nodes().iter().any(|node| view.look_node(node, ProbeKind::Apiserver).failure().is_some_and(alike))
+    view.nodes().iter().any(|node| view.lookup_node(node, ProbeKind::Apiserver).failure().is_some_and(is_same_failure))
 }

@@ -1,4 +1,4 @@
-//! Conditions of the VIP.
+//! Diagnosis rules for the VIP.
 
 pub(crate) mod flapping;
 pub(crate) mod hidden;

@@ -5,67 +5,69 @@
 //! Neither kube-vip nor Talos looks at the API server behind the VIP: a holder whose API server is in back-off keeps it
 //! for up to five minutes (seen on Talos 1.13.9).
 
-use crate::diagnosis::without_talos::{HOLDER, USE_A_NODE};
-use crate::diagnosis::{Component, Ill, Impact, Rule, Tag};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{Facts, Failure, NodeName, ProbeKind, Target};
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::without_talos::{FIND_VIP_HOLDER, USE_NODE_ADDRESS};
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeTarget};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-on-sick-node",
-    meaning: "the API server behind the VIP is not ready, while another node's is",
+    description: "the API server behind the VIP is not ready, while another node's is",
     title: "the virtual address (VIP) leads to a node whose API server is not ready",
-    next: &[
+    next_steps: &[
         "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.",
         "Talos VIP: restart the kubelet on the node that holds it: `talosctl -n {holder} service kubelet restart`.",
         "kube-vip: restart its container there. Find the ID: `talosctl -n {holder} containers -k`. Then: `talosctl -n {holder} restart -k ID`.",
     ],
-    without_talos: &[
-        USE_A_NODE,
-        HOLDER,
+    non_talos_steps: &[
+        USE_NODE_ADDRESS,
+        FIND_VIP_HOLDER,
         "Let another node take it. There: `crictl stop --timeout 10 $(crictl ps -q --name '^kube-vip$')` or `systemctl stop keepalived`. Start keepalived again when the API server there is ready.",
     ],
-    part: Component::Vip,
-    ill: Ill::Away,
-    class: Class::Outage,
-    tags: &[Tag::Stops(Impact::VipUnusable, "it leads to an API server that is not ready")],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::TalosIdentity],
-    timing: Timing::ms(3_000, 1_000),
+    component: Component::Vip,
+    failure_mode: FailureMode::Unavailable,
+    class: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "it leads to an API server that is not ready")],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Vip, ProbeKind::Apiserver, ProbeKind::TalosIdentity],
+    timing: DebounceTiming::from_millis(3_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
     if view.load_balancer_port().is_some() {
-        return Verdict::Clear;
+        return RuleVerdict::Clear;
     }
-    let look = view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip);
-    if look.failure() == Some(&Failure::Refused) {
-        let ready = |node: &&NodeName| view.apiserver_ready(node);
-        return match (view.closed_vip_holder(), view.nodes().iter().find(ready)) {
-            (Some(holder), Some(well)) if !ready(&holder) => {
-                Verdict::raised(format!("{holder} holds it, and its API server does not run; {well} is ready"))
-            }
-            _ => Verdict::Clear,
+    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    if lookup.failure() == Some(&ProbeFailure::Refused) {
+        let is_ready = |node: &&NodeName| view.is_apiserver_ready(node);
+        return match (view.closed_vip_holder(), view.nodes().iter().find(is_ready)) {
+            (Some(holder), Some(ready_node)) if !is_ready(&holder) => RuleVerdict::raised(format!(
+                "{holder} holds it, and its API server does not run; {ready_node} is ready"
+            )),
+            _ => RuleVerdict::Clear,
         };
     }
-    let Some(Facts::Vip(vip)) = look.facts() else {
+    let Some(ProbeData::Vip(vip)) = lookup.facts() else {
         // If nothing answers at the VIP, that is a finding of its own.
-        return look.unknown(ProbeKind::Vip).map_or(Verdict::Clear, Verdict::Unknown);
+        return lookup.unknown_reason(ProbeKind::Vip).map_or(RuleVerdict::Clear, RuleVerdict::Unknown);
     };
     if vip.ready {
-        return Verdict::Clear;
+        return RuleVerdict::Clear;
     }
-    let ready: Vec<_> = view.nodes().iter().filter(|node| view.apiserver_ready(node)).collect();
-    match (ready.as_slice(), view.world.windows.holder()) {
-        ([], _) => Verdict::Clear,
-        ([well, ..], Some(holder)) if !ready.contains(&holder) => {
-            Verdict::raised(format!("{holder} holds it and is not ready; {well} is"))
+    let ready: Vec<_> = view.nodes().iter().filter(|node| view.is_apiserver_ready(node)).collect();
+    match (ready.as_slice(), view.store.windows.vip_holder()) {
+        ([], _) => RuleVerdict::Clear,
+        ([ready_node, ..], Some(holder)) if !ready.contains(&holder) => {
+            RuleVerdict::raised(format!("{holder} holds it and is not ready; {ready_node} is"))
         }
-        ([well, ..], None) => Verdict::raised(format!("the node that holds it is not ready; {well} is")),
-        // The node's API server became ready between the two looks.
-        (_, Some(_)) => Verdict::Clear,
+        ([ready_node, ..], None) => {
+            RuleVerdict::raised(format!("the node that holds it is not ready; {ready_node} is"))
+        }
+        // The node's API server became ready between the two probes.
+        (_, Some(_)) => RuleVerdict::Clear,
     }
 }

@@ -1,33 +1,35 @@
 //! The server behind the VIP refuses requests: an overloaded API server, or a proxy without a backend. Some machine
 //! holds the VIP, so it is not lost.
 
-use crate::diagnosis::{Component, Ill, Impact, Rule, Tag, apiserver::refuses::judge};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{ProbeKind, Target};
-use crate::view::View;
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{
+    Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, apiserver::refuses::assess_readyz,
+};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, ProbeTarget};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "vip-refuses",
-    meaning: "what answers at the VIP returns an error for `/readyz`, such as 429, 503 or 504",
+    description: "what answers at the VIP returns an error for `/readyz`, such as 429, 503 or 504",
     title: "the virtual address (VIP) answers, but refuses requests",
-    next: &[
+    next_steps: &[
         "Use a node's own address for now: `kubectl -s https://{ready}:{port} get nodes`.",
         "See whether the API servers are overloaded, or check the proxy at that address.",
     ],
-    without_talos: &[],
-    part: Component::Vip,
-    ill: Ill::Away,
-    class: Class::Outage,
-    tags: &[Tag::Stops(Impact::VipUnusable, "what answers there refuses requests"), Tag::BypassVip],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Vip],
-    timing: Timing::ms(30_000, 5_000),
+    non_talos_steps: &[],
+    component: Component::Vip,
+    failure_mode: FailureMode::Unavailable,
+    class: Severity::Outage,
+    tags: &[RuleTag::Outage(OutageImpact::VipUnusable, "what answers there refuses requests"), RuleTag::BypassVip],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Vip],
+    timing: DebounceTiming::from_millis(30_000, 5_000),
     thresholds: &[],
     assess,
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    let look = view.look(&Target::Vip(view.cluster.clone()), ProbeKind::Vip);
-    judge(look, ProbeKind::Vip)
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    let lookup = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    assess_readyz(lookup, ProbeKind::Vip)
 }

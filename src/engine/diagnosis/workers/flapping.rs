@@ -3,66 +3,71 @@
 //! Source: incident B of 2025-04. Nodes flapped for a day, and the worst was a worker: Talos's record of it had reached
 //! version 178.
 
-use super::{judged, named, shared};
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{ProbeKind, Worker, Workers};
-use crate::threshold::{Threshold, Unit};
-use crate::view::View;
+use super::{assess_workers, describe_common_traits, format_worker_list};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{ProbeKind, WorkerNode, WorkerPool};
+use crate::threshold::{Threshold, ThresholdUnit};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "nodes-flapping",
-    meaning: "a worker changed between Ready and NotReady at least 4 times within an hour, last within 10 minutes. Each time its pods leave their Services",
+    description: "a worker changed between Ready and NotReady at least 4 times within an hour, last within 10 minutes. Each time its pods leave their Services",
     title: "workers change between Ready and NotReady",
-    next: &[
+    next_steps: &[
         "See whether the kernel of {worker} kills processes: `talosctl -n {worker-address} dmesg`.",
         "See what its kubelet complains about: `talosctl -n {worker-address} logs kubelet`.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         "On {worker}, see whether its kernel kills processes: `journalctl -k -n 100 --no-pager`.",
         "See what its kubelet complains about: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
-    part: Component::Leases,
-    ill: Ill::Aside,
-    class: Class::Risk,
+    component: Component::Leases,
+    failure_mode: FailureMode::SymptomOnly,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Workers],
-    timing: Timing::ms(0, 0),
-    thresholds: &[&CHANGES],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Workers],
+    timing: DebounceTiming::from_millis(0, 0),
+    thresholds: &[&CHANGE_LIMIT],
     assess,
 };
 
-pub(crate) static CHANGES: Threshold = Threshold {
+pub(crate) static CHANGE_LIMIT: Threshold = Threshold {
     finding: "nodes-flapping",
     name: "changes",
-    usual: 4.0,
-    unit: Unit::Count,
-    least: 2.0,
-    most: 256.0,
-    beside: None,
+    default_value: 4.0,
+    unit: ThresholdUnit::Count,
+    min: 2.0,
+    max: 256.0,
+    constraint: None,
     source: "two changes are a reboot, four are a loop",
 };
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    judged(view, |workers| {
-        let flaps =
-            |worker: &&Worker| worker.changes >= view.count(&CHANGES) && worker.changed_ago < Workers::STEADY_AFTER;
-        let mut these: Vec<&Worker> = workers.troubled.iter().filter(flaps).collect();
-        if these.is_empty() {
-            return Verdict::Clear;
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    assess_workers(view, |workers| {
+        let is_flapping = |worker: &&WorkerNode| {
+            worker.transitions >= view.threshold_count(&CHANGE_LIMIT) && worker.changed_ago < WorkerPool::STABLE_AFTER
+        };
+        let mut affected: Vec<&WorkerNode> = workers.unhealthy.iter().filter(is_flapping).collect();
+        if affected.is_empty() {
+            return RuleVerdict::Clear;
         }
-        these.sort_by_key(|worker| std::cmp::Reverse(worker.changes));
-        Verdict::raised(format!("within an hour {}{}", named(&these, these.len() as u64, row), shared(workers, &these)))
+        affected.sort_by_key(|worker| std::cmp::Reverse(worker.transitions));
+        RuleVerdict::raised(format!(
+            "within an hour {}{}",
+            format_worker_list(&affected, affected.len() as u64, describe_worker),
+            describe_common_traits(workers, &affected)
+        ))
     })
 }
 
-fn row(worker: &Worker) -> String {
+fn describe_worker(worker: &WorkerNode) -> String {
     let version = match worker.machine.as_ref().and_then(|machine| machine.status_versions) {
-        Some((first, now)) if first < now => format!(" (status version {first} → {now})"),
+        Some((first, current)) if first < current => format!(" (status version {first} → {current})"),
         Some((_, now)) => format!(" (status version {now})"),
         None => String::new(),
     };
-    format!("{} {} times{version}", worker.name, worker.changes)
+    format!("{} {} times{version}", worker.name, worker.transitions)
 }

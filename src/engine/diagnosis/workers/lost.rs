@@ -2,54 +2,58 @@
 //!
 //! If most nodes did, that is `node-leases-stopped`. Control-plane nodes have findings of their own.
 
-use super::{judged, named, shared};
-use crate::diagnosis::apiserver::node_leases_stopped::longest_watched;
-use crate::diagnosis::{Component, Ill, Rule};
-use crate::finding::{Class, Scope, Subject, Verdict};
-use crate::latch::Timing;
-use crate::observation::{NodeLeases, ProbeKind, Worker};
-use crate::view::View;
+use super::{assess_workers, describe_common_traits, format_worker_list};
+use crate::debounce::DebounceTiming;
+use crate::diagnosis::apiserver::node_leases_stopped::best_lease_report;
+use crate::diagnosis::{Component, DiagnosisRule, FailureMode};
+use crate::finding::{FindingSubject, RuleScope, RuleVerdict, Severity};
+use crate::observation::{NodeLeases, ProbeKind, WorkerNode};
+use crate::view::ClusterView;
 
-pub(crate) static RULE: Rule = Rule {
+pub(crate) static RULE: DiagnosisRule = DiagnosisRule {
     name: "nodes-lost",
-    meaning: "half of the workers, or at least two and a fifth of them, are NotReady or no longer renew their lease, while an API server is ready. Cordoned workers do not count",
+    description: "half of the workers, or at least two and a fifth of them, are NotReady or no longer renew their lease, while an API server is ready. Cordoned workers do not count",
     title: "workers no longer report to the API servers",
-    next: &[
+    next_steps: &[
         "Look for what they share: their host, their switch, their way to the API. See all: `kubectl get nodes -o wide`.",
         "If {worker} answers, see why: `talosctl -n {worker-address} logs kubelet`.",
     ],
-    without_talos: &[
+    non_talos_steps: &[
         "Look for what they share: their host, their switch, their way to the API. See all: `kubectl get nodes -o wide`.",
         "On {worker}, see why: `journalctl -u kubelet -n 100 --no-pager`.",
     ],
-    part: Component::Leases,
-    ill: Ill::Aside,
-    class: Class::Risk,
+    component: Component::Leases,
+    failure_mode: FailureMode::SymptomOnly,
+    class: Severity::Risk,
     tags: &[],
-    scope: Scope::Cluster,
-    reads: &[ProbeKind::Workers, ProbeKind::Apiserver],
+    scope: RuleScope::Cluster,
+    probe_kinds: &[ProbeKind::Workers, ProbeKind::Apiserver],
     // After an outage, kubelets come back within seconds of each other.
-    timing: Timing::ms(15_000, 1_000),
+    timing: DebounceTiming::from_millis(15_000, 1_000),
     thresholds: &[],
     assess,
 };
 
-/// One lost worker among many is an everyday event. `status` names it.
-const WORKERS_MIN: u64 = 2;
-/// One worker in so many.
-const SHARE: u64 = 5;
+/// A single lost worker among many is routine. `status` lists it.
+const MIN_LOST_WORKERS: u64 = 2;
+/// At least one in this many workers must be lost.
+const LOST_ONE_IN: u64 = 5;
 
-fn assess(view: &View<'_>, _: &Subject, _: bool) -> Verdict {
-    let ready = view.nodes().iter().any(|node| view.apiserver_ready(node));
-    let most = longest_watched(view).ok().flatten().is_some_and(NodeLeases::most_stopped);
-    judged(view, |workers| {
-        let (lost, all) = (workers.lost, workers.all.unwrap_or_default());
-        let many = lost.saturating_mul(2) >= all || lost >= WORKERS_MIN && lost.saturating_mul(SHARE) >= all;
-        let these: Vec<&Worker> = workers.lost().collect();
-        let Some(since) = these.iter().map(|worker| worker.changed_ago).min().filter(|_| many && ready && !most) else {
-            return Verdict::Clear;
+fn assess(view: &ClusterView<'_>, _: &FindingSubject, _: bool) -> RuleVerdict {
+    let api_ready = view.nodes().iter().any(|node| view.is_apiserver_ready(node));
+    let most_stopped = best_lease_report(view).ok().flatten().is_some_and(NodeLeases::most_stopped);
+    assess_workers(view, |workers| {
+        let (lost, total) = (workers.lost, workers.total.unwrap_or_default());
+        let many_lost =
+            lost.saturating_mul(2) >= total || lost >= MIN_LOST_WORKERS && lost.saturating_mul(LOST_ONE_IN) >= total;
+        let affected: Vec<&WorkerNode> = workers.lost_workers().collect();
+        let Some(since) =
+            affected.iter().map(|worker| worker.changed_ago).min().filter(|_| many_lost && api_ready && !most_stopped)
+        else {
+            return RuleVerdict::Clear;
         };
-        let names = named(&these, lost, |worker| worker.name.clone());
-        Verdict::raised(format!("{lost} of {all} workers: {names}{}", shared(workers, &these))).began(since)
+        let names = format_worker_list(&affected, lost, |worker| worker.name.clone());
+        RuleVerdict::raised(format!("{lost} of {total} workers: {names}{}", describe_common_traits(workers, &affected)))
+            .with_onset_age(since)
     })
 }

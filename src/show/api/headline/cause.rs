@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use defib_engine::diagnosis::{self, Component, Ill, Impact, Rule, Tag, map};
-use defib_engine::finding::{Class, FindingKey};
-use defib_engine::observation::Needs;
+use defib_engine::diagnosis::{self, Component, DiagnosisRule, FailureMode, OutageImpact, RuleTag, map};
+use defib_engine::finding::{FindingKey, Severity};
+use defib_engine::observation::ProbeRequirement;
 use defib_engine::reason::UnknownReason;
-use defib_engine::status::{Finding, Status, Unknown};
-use defib_engine::time::Human;
+use defib_engine::status::{ClusterStatus, Finding, UnknownCondition};
+use defib_engine::time::HumanDuration;
 
 use super::{is_about_workers, ranked_risks, title};
 use crate::api::level::{self, Level};
@@ -39,37 +39,40 @@ impl Sure {
 
     /// How sure defib is of the root of the worst incident; none: there is no incident.
     #[must_use]
-    pub fn of(status: &Status) -> Option<Sure> {
-        status.root().and_then(|_| cause(status)).map(|(_, sure)| sure)
+    pub fn of(status: &ClusterStatus) -> Option<Sure> {
+        status.root_cause().and_then(|_| cause(status)).map(|(_, sure)| sure)
     }
 }
 
 /// The root of the worst incident in a sentence, with its evidence. Without an incident, the reason for the first risk.
-pub(super) fn cause(status: &Status) -> Option<(String, Sure)> {
-    let Some(root) = status.root() else { return of_risk(status) };
-    let (rule, seen) = (diagnosis::rule(root.rule)?, seen(status, root));
+pub(super) fn cause(status: &ClusterStatus) -> Option<(String, Sure)> {
+    let Some(root) = status.root_cause() else { return of_risk(status) };
+    let (rule, seen) = (diagnosis::find_rule(root.rule)?, seen(status, root));
     let doubt = doubt(status, root, rule);
     // That no API server works is a symptom, too. One that has ended may have said why.
-    let all_apis = rule.part == Component::Api && rule.class.hurts() && rule.ill != Ill::Dead && level::no_api(status);
+    let all_apis = rule.component == Component::Apiserver
+        && rule.class.is_failure()
+        && rule.failure_mode != FailureMode::Exited
+        && level::no_api(status);
     if is_symptom(rule.name) || all_apis {
         let how = doubt.unwrap_or_else(|| where_to_look(rule).to_owned());
         return Some((format!("not known yet why {seen}{TO_FIND_OUT}{how}"), Sure::Unsure));
     }
-    let is_seen = status.present().any(|one| one.key == *root && is_verified(status, one));
+    let is_seen = status.present_findings().any(|one| one.key == *root && is_verified(status, one));
     Some(match doubt {
         Some(how) => (format!("{seen}{TO_FIND_OUT}{how}"), Sure::Unsure),
-        None if is_seen && rule.ill == Ill::Wrong => (seen, Sure::Certain),
+        None if is_seen && rule.failure_mode == FailureMode::Invalid => (seen, Sure::Certain),
         None => (seen, Sure::Likely),
     })
 }
 
 /// Without an incident: what defib has seen of the first risk, whose steps follow. The first line names the risk, so
 /// its title is no reason.
-fn of_risk(status: &Status) -> Option<(String, Sure)> {
+fn of_risk(status: &ClusterStatus) -> Option<(String, Sure)> {
     let first = *ranked_risks(status).first()?;
-    let rule = diagnosis::rule(first.key.rule)?;
+    let rule = diagnosis::find_rule(first.key.rule)?;
     let is_named = Level::of(status) == Level::Risk;
-    if !is_named && !is_about_workers(rule) && !rule.is(Tag::Blinds) {
+    if !is_named && !is_about_workers(rule) && !rule.has_tag(RuleTag::HidesState) {
         // Any other risk does not explain why defib cannot judge the cluster.
         return None;
     }
@@ -89,72 +92,82 @@ fn of_risk(status: &Status) -> Option<(String, Sure)> {
 }
 
 /// defib sees the finding now, by its own probes.
-fn is_verified(status: &Status, finding: &Finding) -> bool {
+fn is_verified(status: &ClusterStatus, finding: &Finding) -> bool {
     finding.last_seen.is_none() && !status.unverified.contains(&finding.key)
 }
 
 /// What shows the cause of a risk that is only a symptom; none: its evidence is its reason.
-fn what_decides(rule: &Rule) -> Option<&'static str> {
-    Some(match (rule.part, rule.ill) {
-        (Component::Leases, Ill::Aside) => "read the kubelet's log there",
-        (Component::Machine, Ill::Aside | Ill::Short) => "read the logs of the machine and of its host",
-        (Component::Talos, Ill::Aside) => "look at the machine's console",
-        (Component::Vip, Ill::Aside) => "check the network of the node that holds the VIP",
-        (Component::Store, Ill::Slow) => "read etcd's log",
-        (Component::Api, Ill::Slow) => "read the log of that API server",
-        (Component::Host, Ill::Away) | (Component::Vm, Ill::Silent) => "look at the host's console",
+fn what_decides(rule: &DiagnosisRule) -> Option<&'static str> {
+    Some(match (rule.component, rule.failure_mode) {
+        (Component::Leases, FailureMode::SymptomOnly) => "read the kubelet's log there",
+        (Component::Machine, FailureMode::SymptomOnly | FailureMode::Exhausted) => {
+            "read the logs of the machine and of its host"
+        }
+        (Component::Talos, FailureMode::SymptomOnly) => "look at the machine's console",
+        (Component::Vip, FailureMode::SymptomOnly) => "check the network of the node that holds the VIP",
+        (Component::EtcdQuorum, FailureMode::Slow) => "read etcd's log",
+        (Component::Apiserver, FailureMode::Slow) => "read the log of that API server",
+        (Component::Host, FailureMode::Unavailable) | (Component::Vm, FailureMode::Unresponsive) => {
+            "look at the host's console"
+        }
         _ => return None,
     })
 }
 
 /// Whether this finding only says what the state of the cluster says. As a root it explains nothing.
 pub(crate) fn is_symptom(finding: &str) -> bool {
-    let says_the_state = |rule: &Rule| rule.class == Class::Outage || rule.part == Component::Sight;
-    diagnosis::rule(finding).is_some_and(|rule| says_the_state(rule) && rule.ill != Ill::Wrong)
+    let says_the_state =
+        |rule: &DiagnosisRule| rule.class == Severity::Outage || rule.component == Component::ObserverNetwork;
+    diagnosis::find_rule(finding).is_some_and(|rule| says_the_state(rule) && rule.failure_mode != FailureMode::Invalid)
 }
 
-fn impact(finding: &str) -> Option<Impact> {
-    Some(diagnosis::rule(finding)?.stops()?.0)
+fn impact(finding: &str) -> Option<OutageImpact> {
+    Some(diagnosis::find_rule(finding)?.outage_impact()?.0)
 }
 
 /// What shows the cause of a symptom if defib has checked all that it can. The steps have the commands.
-fn where_to_look(rule: &Rule) -> &'static str {
+fn where_to_look(rule: &DiagnosisRule) -> &'static str {
     match impact(rule.name) {
-        Some(Impact::VipUnreachable) => "see whether a node holds the VIP",
-        Some(Impact::VipUnusable) => "read the log of what answers at the VIP",
-        Some(Impact::NoWrites) => "read etcd's log: its members are slow, or do not reach each other",
-        Some(Impact::NodesNotReady) => "read the kubelet's log on one of these nodes",
-        Some(Impact::NoControllers | Impact::NoScheduling) => "read the log of its last container",
-        None if rule.part == Component::Sight => "check the link, the routes and the firewall of defib's host",
-        Some(Impact::NoAccess | Impact::NoApiServer) | None => "read the log of an API server, and its failed checks",
+        Some(OutageImpact::VipUnreachable) => "see whether a node holds the VIP",
+        Some(OutageImpact::VipUnusable) => "read the log of what answers at the VIP",
+        Some(OutageImpact::NoWrites) => "read etcd's log: its members are slow, or do not reach each other",
+        Some(OutageImpact::NodesNotReady) => "read the kubelet's log on one of these nodes",
+        Some(OutageImpact::NoControllers | OutageImpact::NoScheduling) => "read the log of its last container",
+        None if rule.component == Component::ObserverNetwork => {
+            "check the link, the routes and the firewall of defib's host"
+        }
+        Some(OutageImpact::NoAccess | OutageImpact::NoApiServer) | None => {
+            "read the log of an API server, and its failed checks"
+        }
     }
 }
 
 /// How to check the nearest finding that could explain the root and is unknown; none: there is no such finding.
-fn doubt(status: &Status, root: &FindingKey, rule: &Rule) -> Option<String> {
-    let here = |one: &&Unknown| one.key.subject.node().zip(root.subject.node()).is_none_or(|(one, root)| one == root);
-    let could_explain = |one: &'_ Unknown| {
-        let cause = diagnosis::rule(one.key.rule).filter(|cause| cause.part != Component::Sight)?;
-        map::link(cause, rule)?;
-        Some((!is_early(&one.why), std::cmp::Reverse(cause.part), how_to_check(one, cause)?))
+fn doubt(status: &ClusterStatus, root: &FindingKey, rule: &DiagnosisRule) -> Option<String> {
+    let here =
+        |one: &&UnknownCondition| one.key.subject.node().zip(root.subject.node()).is_none_or(|(one, root)| one == root);
+    let could_explain = |one: &'_ UnknownCondition| {
+        let cause = diagnosis::find_rule(one.key.rule).filter(|cause| cause.component != Component::ObserverNetwork)?;
+        map::causal_link(cause, rule)?;
+        Some((!is_early(&one.reason), std::cmp::Reverse(cause.component), how_to_check(one, cause)?))
     };
     status.unknown.iter().filter(here).filter_map(could_explain).min().map(|(.., how)| how)
 }
 
 /// None: a weakness that is not checked casts no doubt, nor does a probe that fails because of the root itself.
-fn how_to_check(one: &Unknown, rule: &Rule) -> Option<String> {
-    let part = rule.part.spec().name;
-    Some(match bare(&one.why) {
-        UnknownReason::Early(_) => format!("wait some seconds: defib begins to see that {}", title(&[&one.key])),
-        _ if !one.class.hurts() => return None,
+fn how_to_check(one: &UnknownCondition, rule: &DiagnosisRule) -> Option<String> {
+    let part = rule.component.spec().name;
+    Some(match bare(&one.reason) {
+        UnknownReason::Pending(_) => format!("wait some seconds: defib begins to see that {}", title(&[&one.key])),
+        _ if !one.class.is_failure() => return None,
         // Other machines than those of Talos have no such credential.
-        UnknownReason::NotAsked(probe) if probe.spec().needs == Needs::Talos => {
+        UnknownReason::NotConfigured(probe) if probe.spec().requires == ProbeRequirement::Talos => {
             format!("look on the node: without `talos` in defib.yaml, defib cannot check {part}")
         }
-        UnknownReason::NotAsked(probe) => {
-            format!("add {} to defib.yaml: then defib can check {part}", probe.configured_by()?)
+        UnknownReason::NotConfigured(probe) => {
+            format!("add {} to defib.yaml: then defib can check {part}", probe.config_keys()?)
         }
-        UnknownReason::OurSide { probe, .. } => {
+        UnknownReason::ObserverSide { probe, .. } => {
             format!("repair defib's access to {}: `defib check` shows what fails", probe.noun())
         }
         _ => return None,
@@ -163,29 +176,29 @@ fn how_to_check(one: &Unknown, rule: &Rule) -> Option<String> {
 
 /// The condition is seen, but has not lasted long enough to count.
 pub(crate) fn is_early(why: &UnknownReason) -> bool {
-    matches!(bare(why), UnknownReason::Early(_))
+    matches!(bare(why), UnknownReason::Pending(_))
 }
 
 fn bare(why: &UnknownReason) -> &UnknownReason {
-    if let UnknownReason::Of(_, why) = why { bare(why) } else { why }
+    if let UnknownReason::OnNode(_, why) = why { bare(why) } else { why }
 }
 
 /// The root on every node that has it, with its evidence.
-fn seen(status: &Status, root: &FindingKey) -> String {
+fn seen(status: &ClusterStatus, root: &FindingKey) -> String {
     let alike = status.findings.iter().filter(|one| one.key.rule == root.rule && one.explained_by.is_empty());
     let mut alike: Vec<&FindingKey> = alike.map(|one| &one.key).collect();
     let open = status.findings.iter().find(|one| one.key == *root);
     // A cause also counts while it is absent, if it keeps returning or if its effects last.
-    let gone = match status.worst().filter(|_| alike.is_empty() && open.is_none()) {
-        Some(incident) if incident.times > 1 => " again and again, but not now",
+    let gone = match status.worst_incident().filter(|_| alike.is_empty() && open.is_none()) {
+        Some(incident) if incident.open_count > 1 => " again and again, but not now",
         Some(_) => ". That has ended, but its effects last",
         None => "",
     };
-    let shared = status.shared.as_ref().map(|shared| {
+    let shared = status.shared_fault.as_ref().map(|shared| {
         format!(
             ". It began on {} nodes within {}",
             shared.nodes.len(),
-            Human(shared.within.max(Duration::from_secs(1)))
+            HumanDuration(shared.onset_window.max(Duration::from_secs(1)))
         )
     });
     if alike.is_empty() {
@@ -197,8 +210,8 @@ fn seen(status: &Status, root: &FindingKey) -> String {
     let evidence = evidence.map(|text| format!(": {}{}{text}", kills(status, root), whose.unwrap_or_default()));
     let title = match status.route.ready.len() {
         // The rule's title is the first sentence of the screen. What still works narrows the cause down.
-        ready @ 1.. if impact(root.rule) == Some(Impact::VipUnreachable) => {
-            format!("the VIP is dead while {ready} of {} API servers work", status.figures.len())
+        ready @ 1.. if impact(root.rule) == Some(OutageImpact::VipUnreachable) => {
+            format!("the VIP is dead while {ready} of {} API servers work", status.node_metrics.len())
         }
         _ => title(&alike),
     };
@@ -206,8 +219,8 @@ fn seen(status: &Status, root: &FindingKey) -> String {
 }
 
 /// What a shortage of memory has done, to stand before its figures. A kill frees memory, so those look harmless.
-fn kills(status: &Status, root: &FindingKey) -> String {
-    let is = |key: &FindingKey, part| diagnosis::rule(key.rule).is_some_and(|rule| rule.part == part);
+fn kills(status: &ClusterStatus, root: &FindingKey) -> String {
+    let is = |key: &FindingKey, part| diagnosis::find_rule(key.rule).is_some_and(|rule| rule.component == part);
     let killed = status.findings.iter().map(|one| &one.key).filter(|key| is(key, Component::ApiMemory));
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     match is(root, Component::Memory) && root.subject.node().is_some_and(|own| nodes.contains(&own.as_str())) {

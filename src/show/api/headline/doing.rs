@@ -2,34 +2,34 @@
 
 use defib_base::wall_clock;
 use defib_engine::action::ActionClass;
-use defib_engine::finding::Class;
-use defib_engine::hold::{AUTHORITY, WHEN};
-use defib_engine::settings::Mode;
-use defib_engine::status::{RunStatus, Status};
+use defib_engine::blocker::{AUTHORITY_GUARD, WHEN_CONDITION};
+use defib_engine::finding::Severity;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::{ClusterStatus, RunStatus};
 
 use crate::api::{About, HoldText, LiftedBy, Plan, Until, aside, blocked, grouped, shown};
 
-pub(super) fn doing(about: About<'_>, status: &Status) -> String {
+pub(super) fn doing(about: About<'_>, status: &ClusterStatus) -> String {
     if let Some(run) = &status.run {
-        let effect = run.effect.filter(|_| run.starts.is_some());
+        let effect = run.effect.filter(|_| run.starts_at.is_some());
         let effect = effect.map_or_else(String::new, |effect| format!(" {effect}"));
         return format!("{} on {} ({}) {}.{effect}", run.playbook, run.node, run.id, phase(run));
     }
     if let Some(harm) = &status.harm {
-        let then = harm.acknowledged_by(&about.watched.name);
+        let then = harm.ack_command(&about.watched.name);
         return format!(
             "nothing more until an operator has looked: {harm}. When it is safe for defib to act again: `{then}`."
         );
     }
-    if let Some(pause) = status.pauses.iter().find(|pause| pause.holds <= ActionClass::Service) {
+    if let Some(pause) = status.pauses.iter().find(|pause| pause.blocks_from <= ActionClass::Service) {
         return format!("nothing by itself: paused by {}.", pause.by);
     }
-    if status.cut_off {
+    if status.self_isolated {
         return "nothing while it is cut off. The cluster may be healthy: do not restart a node because of this."
             .to_owned();
     }
     if status.decisions.is_empty() {
-        return if status.findings.iter().all(|finding| finding.class == Class::Advice) {
+        return if status.findings.iter().all(|finding| finding.class == Severity::Advice) {
             "watching.".to_owned()
         } else {
             "nothing: no playbook can repair this.".to_owned()
@@ -41,7 +41,7 @@ pub(super) fn doing(about: About<'_>, status: &Status) -> String {
 /// What a run does, in words that follow its name. It contains the time of the start, not a countdown: a countdown
 /// would change the text every second.
 pub(in crate::api) fn phase(run: &RunStatus) -> String {
-    match run.starts {
+    match run.starts_at {
         Some(at) => format!("starts at {} unless somebody pauses it", wall_clock::format_time(at.0)),
         None => run.phase.to_owned(),
     }
@@ -49,33 +49,35 @@ pub(in crate::api) fn phase(run: &RunStatus) -> String {
 
 /// The playbook that would run, and whose permission it waits for. If there is none: the nearest playbook and what
 /// blocks it.
-fn planned(mode: Mode, status: &Status) -> String {
+fn planned(mode: OperatingMode, status: &ClusterStatus) -> String {
     let plans = blocked::plans(status, status.now.mono);
     let names = |of: fn(&&Plan) -> bool| named_plans(plans.iter().filter(of));
     // Playbooks that only save logs repair nothing.
     let free = names(|one| one.holds.is_empty() && !harmless(one));
     let would = names(|one| one.would && !harmless(one));
     let Some(ready) = plans.iter().find(|one| one.would && !harmless(one)) else {
-        return match (status.mode(mode), &status.unread) {
-            (Mode::Observe, Some(unread)) => {
+        return match (status.mode(mode), &status.unreadable_credentials) {
+            (OperatingMode::Observe, Some(unread)) => {
                 format!("nothing: {unread}. Until that is repaired, defib only observes. Repair this outage yourself.")
             }
-            (Mode::Observe, None) => "nothing, now or later, in mode observe. Repair this yourself.".to_owned(),
-            (Mode::Ask | Mode::Act, _) => nearest(&plans),
+            (OperatingMode::Observe, None) => {
+                "nothing, now or later, in mode observe. Repair this yourself.".to_owned()
+            }
+            (OperatingMode::Ask | OperatingMode::Act, _) => nearest(&plans),
         };
     };
     // For a proven playbook, the command is the first step for people.
     let once = if waits_for_recover(mode, status).is_some() { "" } else { " `defib recover` runs it once." };
     match status.mode(mode) {
-        Mode::Observe => match &status.unread {
+        OperatingMode::Observe => match &status.unreadable_credentials {
             Some(unread) => {
                 format!("nothing: {unread}. Until that is repaired, defib only observes. It would run {would}.")
             }
             None => format!("nothing, in mode observe. It would run {would}.{once}"),
         },
-        Mode::Ask if status.proposal.is_some() => waits(status, &plans),
-        Mode::Act if !free.is_empty() => format!("about to run {free}."),
-        Mode::Ask | Mode::Act => {
+        OperatingMode::Ask if status.proposal.is_some() => waits(status, &plans),
+        OperatingMode::Act if !free.is_empty() => format!("about to run {free}."),
+        OperatingMode::Ask | OperatingMode::Act => {
             let why = ready.holds.first().map_or("", |hold| hold.text.as_str());
             format!("nothing by itself. {would} is ready to run, but {why}.{once}")
         }
@@ -83,20 +85,25 @@ fn planned(mode: Mode, status: &Status) -> String {
 }
 
 /// The proven playbook that would repair a loss now, if only `defib recover` starts it. Nobody is sent past a pause.
-pub(super) fn waits_for_recover(mode: Mode, status: &Status) -> Option<String> {
+pub(super) fn waits_for_recover(mode: OperatingMode, status: &ClusterStatus) -> Option<String> {
     let busy = status.run.is_some() || status.proposal.is_some();
-    if busy || status.harm.is_some() || !status.pauses.is_empty() || status.unread.is_some() || !status.hurts() {
+    if busy
+        || status.harm.is_some()
+        || !status.pauses.is_empty()
+        || status.unreadable_credentials.is_some()
+        || !status.has_failure()
+    {
         return None;
     }
     let plans = blocked::plans(status, status.now.mono);
     let mut ready = plans.iter().filter(|one| one.would && !harmless(one));
-    let by_itself = mode == Mode::Act && ready.clone().any(|one| one.holds.is_empty());
+    let by_itself = mode == OperatingMode::Act && ready.clone().any(|one| one.holds.is_empty());
     ready.next().filter(|one| !by_itself && !one.unproven).map(|one| one.playbook.clone())
 }
 
 /// The same for a single look, which does nothing: what `recover` would run, or the nearest playbook and what blocks
 /// it.
-pub(in crate::api) fn looked(about: About<'_>, status: &Status) -> String {
+pub(in crate::api) fn looked(about: About<'_>, status: &ClusterStatus) -> String {
     let plans = blocked::plans(status, status.now.mono);
     let would = named_plans(plans.iter().filter(|one| one.would && !harmless(one)));
     if !would.is_empty() {
@@ -110,7 +117,7 @@ pub(in crate::api) fn looked(about: About<'_>, status: &Status) -> String {
     }
 }
 
-fn waits(status: &Status, plans: &[Plan]) -> String {
+fn waits(status: &ClusterStatus, plans: &[Plan]) -> String {
     let Some(one) = &status.proposal else { return String::new() };
     let own = plans.iter().find(|plan| plan.playbook == one.playbook && plan.node == one.node);
     let what = own.map_or_else(|| format!("{} on {}", one.playbook, one.node), named_plan);
@@ -122,10 +129,10 @@ fn nearest(plans: &[Plan]) -> String {
     let Some((plan, hold)) = first_expected(plans) else {
         return "nothing yet: no playbook that you allowed can repair what is known so far. `defib explain --all` shows the others.".to_owned();
     };
-    let only_early = plan.holds.iter().all(|hold| [WHEN, AUTHORITY].contains(&hold.check.as_str()));
+    let only_early = plan.holds.iter().all(|hold| [WHEN_CONDITION, AUTHORITY_GUARD].contains(&hold.check.as_str()));
     let named = named_plan(plan);
     // The end of a wait starts nothing while something else blocks.
-    let lasting = || plan.holds.iter().find(|hold| hold.lifted_by != LiftedBy::Time && hold.check != AUTHORITY);
+    let lasting = || plan.holds.iter().find(|hold| hold.lifted_by != LiftedBy::Time && hold.check != AUTHORITY_GUARD);
     match hold.filter(|hold| hold.lifted_by != LiftedBy::Time).or_else(lasting).or(hold) {
         Some(hold) if hold.lifted_by == LiftedBy::Time => {
             // defib does not suggest an unproven playbook.

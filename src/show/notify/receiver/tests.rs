@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use defib_engine::action::ActionClass;
-use defib_engine::maintenance::Maintenance;
+use defib_engine::maintenance::MaintenanceWindow;
 use defib_journal::Event;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
@@ -101,14 +101,14 @@ async fn no_receiver_holds_us_up_and_none_learns_or_shows_a_secret() {
 #[test]
 fn quiet_hours_silence_neither_an_outage_nor_a_call_for_a_person() {
     let day = Duration::from_secs(24 * 3_600);
-    let always = Maintenance {
+    let always = MaintenanceWindow {
         days: [true; 7],
-        from: Duration::ZERO,
+        start: Duration::ZERO,
         length: day,
         offset_minutes: 0,
-        shifts: Vec::new(),
-        holds: ActionClass::Harmless,
-        words: String::new(),
+        offset_transitions: Vec::new(),
+        blocks_from: ActionClass::Harmless,
+        description: String::new(),
     };
     let to = Receiver { kind: Kind::Ntfy, quiet: Some(always), ..Receiver::default() };
     for (event, state, sounds) in [

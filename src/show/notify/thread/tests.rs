@@ -1,6 +1,6 @@
 //! Which messages people get about a cluster, second by second.
 
-use defib_engine::time::Tick;
+use defib_engine::time::MonotonicTime;
 use serde_json::json;
 
 use super::*;
@@ -36,8 +36,11 @@ impl Stage {
         }
     }
 
-    fn now(&self) -> Now {
-        Now { mono: Tick((self.now_s - self.began_s) * 1_000), wall: BEGINS.after(Duration::from_secs(self.now_s)) }
+    fn now(&self) -> ClockReading {
+        ClockReading {
+            mono: MonotonicTime((self.now_s - self.began_s) * 1_000),
+            wall: BEGINS.after(Duration::from_secs(self.now_s)),
+        }
     }
 
     /// Keeps this state for `for_s` seconds. Returns the messages, each with the seconds since the beginning of that

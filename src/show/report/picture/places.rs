@@ -1,7 +1,7 @@
 //! Where something is wrong: layers from the ground up, nodes as columns, and the VIP beneath them.
 
 use defib_engine::diagnosis;
-use defib_engine::finding::Layer;
+use defib_engine::finding::StackLayer;
 
 use super::Page;
 use crate::api::{Level, State, blames};
@@ -28,7 +28,7 @@ impl State {
     /// The header if nodes are columns, and each row with whether all is healthy in it.
     fn rows(&self) -> (Option<String>, Vec<(bool, String)>) {
         let layers = || self.layers().into_iter();
-        let well = |layer: Layer, scope: &str| self.cell(layer, scope).level == Level::Well;
+        let well = |layer: StackLayer, scope: &str| self.cell(layer, scope).level == Level::Well;
         let (mut header, mut rows) = (None, Vec::new());
         if self.nodes.len() > NODES_WIDE || self.nodes.iter().any(|node| node.chars().count() >= NODE_COLUMNS) {
             for node in &self.nodes {
@@ -56,10 +56,10 @@ impl State {
             rows.extend(own.map(|layer| (false, format!("{:<10} {}", "cluster", self.cell(layer, "cluster")))));
         }
         let (well, vip) = match self.vip {
-            Some(_) => (well(Layer::Vip, "cluster"), self.cell(Layer::Vip, "cluster").to_string()),
+            Some(_) => (well(StackLayer::Vip, "cluster"), self.cell(StackLayer::Vip, "cluster").to_string()),
             None => (true, "- none is configured".to_owned()),
         };
-        rows.push((well, format!("{:<10} {vip}", Layer::Vip.name())));
+        rows.push((well, format!("{:<10} {vip}", StackLayer::Vip.name())));
         (header, rows)
     }
 

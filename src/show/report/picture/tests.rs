@@ -1,7 +1,7 @@
 //! The limits of the screens: 30 lines for `check`, 24 for `status`, 80 columns, no cut word, and nothing shown twice.
 
-use defib_engine::settings::Mode;
-use defib_engine::status::Status;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::ClusterStatus;
 use serde_json::Value;
 
 use super::*;
@@ -54,7 +54,8 @@ fn report(nodes: &[&str]) -> Check {
     let nodes = nodes.iter().map(|node| (*node).to_owned()).collect();
     let vip = Some("10.0.0.100:6443".to_owned());
     let watched = Watched { name: "prod".to_owned(), nodes, vip, ..Watched::default() };
-    let mut report = crate::api::check(watched.about(Mode::Observe), &Status::default(), &[], Vec::new());
+    let mut report =
+        crate::api::check(watched.about(OperatingMode::Observe), &ClusterStatus::default(), &[], Vec::new());
     report.state.headline.state = Level::Outage;
     report.state.headline.sentence = "The API cannot be reached at 192.0.2.100:6443.".to_owned();
     report.state.headline.doing = "nothing".to_owned();

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::hold::{BUDGET, WHEN};
-use defib_engine::record::RunEnd;
+use defib_engine::blocker::{BUDGET_GUARD, WHEN_CONDITION};
+use defib_engine::record::RunOutcome;
 use defib_journal::Outcome;
 use defib_journal::body::Hold;
 
@@ -36,8 +36,8 @@ impl Ran<'_> {
 
     /// Whether the finding that the run answered has ended. `None`: the run is under way, or was cut off.
     fn helped(&self) -> Option<bool> {
-        let end = self.run.ended.as_ref()?.1.end().filter(|end| *end != RunEnd::CutOff)?;
-        Some(matches!(end, RunEnd::Recovered | RunEnd::Helped))
+        let end = self.run.ended.as_ref()?.1.end().filter(|end| *end != RunOutcome::Interrupted)?;
+        Some(matches!(end, RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
     }
 
     /// The rows of its decision and its end.
@@ -64,10 +64,14 @@ impl Ran<'_> {
         }
         lines.push(match &self.run.ended {
             Some((row, run)) => match run.end() {
-                Some(RunEnd::Recovered) => beneath(format!("It worked: {}", run.text), row),
-                Some(RunEnd::Helped) => beneath(format!("It helped, but not enough: {}", run.text), row),
-                Some(RunEnd::Refused | RunEnd::Withdrawn) => beneath(format!("It changed nothing: {}", run.text), row),
-                Some(RunEnd::CutOff) | None => {
+                Some(RunOutcome::Recovered) => beneath(format!("It worked: {}", run.text), row),
+                Some(RunOutcome::PartiallyRecovered) => {
+                    beneath(format!("It helped, but not enough: {}", run.text), row)
+                }
+                Some(RunOutcome::Refused | RunOutcome::Withdrawn) => {
+                    beneath(format!("It changed nothing: {}", run.text), row)
+                }
+                Some(RunOutcome::Interrupted) | None => {
                     beneath(format!("It is not known yet whether it helped ({}): {}", run.state, run.text), row)
                 }
                 _ => beneath(format!("It did not help ({}): {}", run.state, run.text), row),
@@ -216,16 +220,17 @@ fn held<'a>(cluster: &'a Cluster, (from_ms, until_ms): (i64, i64), harmless: &BT
     let own = |row: &Stamp, hold: &Hold| {
         let same = |run: &&Run| (&run.decided.1.playbook, &run.decided.1.node) == (&hold.playbook, &hold.node);
         let mut ends = cluster.runs.iter().filter(same).filter_map(|run| run.ended.as_ref());
-        hold.check == BUDGET
+        hold.check == BUDGET_GUARD
             && ends.any(|(end, run)| {
-                row.at_ms <= end.at_ms && matches!(run.end(), Some(RunEnd::Recovered | RunEnd::Helped))
+                row.at_ms <= end.at_ms
+                    && matches!(run.end(), Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
             })
     };
     let ended = cluster.ended_holds.iter().map(|(hold, end_ms)| (hold, *end_ms));
     let all = ended.chain(cluster.holds.values().map(|hold| (hold, until_ms)));
     let held = all.filter_map(|((row, hold), end_ms)| {
         let lasted_ms = end_ms.min(until_ms) - row.at_ms.max(from_ms);
-        let counts = hold.check != WHEN && !elsewhere(hold) && !harmless.contains(&hold.playbook);
+        let counts = hold.check != WHEN_CONDITION && !elsewhere(hold) && !harmless.contains(&hold.playbook);
         (counts && !lacks_permission(hold) && lasted_ms > 0 && !own(row, hold)).then_some(Held {
             lasted_ms,
             seq: row.seq,

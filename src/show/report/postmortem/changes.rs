@@ -1,6 +1,6 @@
 //! What people, controllers and defib changed in the cluster before an incident and during it.
 
-use defib_engine::observation::{Changed, Sort};
+use defib_engine::observation::{ChangeKind, ClusterChange};
 use defib_engine::time::UnixMs;
 use defib_journal::{Body, Outcome, RecordRow};
 
@@ -15,14 +15,14 @@ const LISTED_MAX: usize = 20;
 const EXACT_MS: i64 = 15_000;
 
 /// A change, and the number of its row.
-type Row = (i64, Changed);
+type Row = (i64, ClusterChange);
 
-fn change(row: &RecordRow) -> Option<Changed> {
+fn change(row: &RecordRow) -> Option<ClusterChange> {
     match &row.body {
         Body::Changed(one) => one.read(),
         Body::Outcome(one) if !one.is_evidence() && matches!(one.outcome(), Some(Outcome::Done | Outcome::Unknown)) => {
             let (at, text) = (UnixMs(row.at_ms), format!("defib ran {}", one.action));
-            Some(Changed { sort: Sort::Action, node: None, earliest: at, latest: at, text })
+            Some(ClusterChange { kind: ChangeKind::Action, node: None, earliest: at, latest: at, text })
         }
         _ => None,
     }
@@ -30,7 +30,7 @@ fn change(row: &RecordRow) -> Option<Changed> {
 
 impl Story<'_> {
     /// Every change once: after a restart defib reads the same tasks and log lines again.
-    fn changes(&self, counts: impl Fn(&Changed) -> bool) -> Vec<Row> {
+    fn changes(&self, counts: impl Fn(&ClusterChange) -> bool) -> Vec<Row> {
         let all = self.source.rows.iter().filter_map(|row| Some((row.seq, change(row)?)));
         let mut all: Vec<Row> = all.filter(|(_, one)| counts(one)).collect();
         all.sort_by(|(_, a), (_, b)| (a.latest, &a.text).cmp(&(b.latest, &b.text)));
@@ -56,7 +56,7 @@ impl Story<'_> {
     /// The summary's sentence about the change to look at first, if that is a suspect.
     pub(super) fn suspect(&self) -> Option<Statement> {
         let fault = self.fault();
-        let all = self.changes(|one| one.is_before(fault.began) && fault.suspects(one));
+        let all = self.changes(|one| one.may_precede(fault.began) && fault.suspects(one));
         let (seq, first) = fault.first(&all, |(_, one)| one)?;
         let others = match all.len() - 1 {
             0 => String::new(),
@@ -69,7 +69,7 @@ impl Story<'_> {
     /// The changes of the hour before. Of many, the last suspects stay.
     pub(super) fn changed_before(&self) -> Vec<Statement> {
         let fault = self.fault();
-        let mut all = self.changes(|one| one.is_before(fault.began));
+        let mut all = self.changes(|one| one.may_precede(fault.began));
         all.sort_by_key(|(_, one)| fault.suspects(one));
         let cut: Vec<Row> = all.drain(..all.len().saturating_sub(LISTED_MAX)).collect();
         let left_out = (!cut.is_empty()).then(|| {
@@ -81,7 +81,10 @@ impl Story<'_> {
 
     /// What others changed during the incident. defib's own actions have their sentences already.
     pub(super) fn changed_during(&self) -> Vec<Statement> {
-        let during = |one: &Changed| one.earliest.0 > self.began_ms && one.earliest.0 <= self.until_ms();
-        self.changes(|one| during(one) && one.sort != Sort::Action).iter().map(|row| self.said(row, false)).collect()
+        let during = |one: &ClusterChange| one.earliest.0 > self.began_ms && one.earliest.0 <= self.until_ms();
+        self.changes(|one| during(one) && one.kind != ChangeKind::Action)
+            .iter()
+            .map(|row| self.said(row, false))
+            .collect()
     }
 }

@@ -19,8 +19,8 @@ use defib_engine::diagnosis::{self, Component};
 use defib_engine::finding::FindingKey;
 use defib_engine::incident;
 use defib_engine::record::IncidentState;
-use defib_engine::status::Status;
-use defib_engine::time::{Tick, UnixMs};
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_journal::body;
 use defib_journal::{Body, RecordRow, restore};
 
@@ -327,7 +327,7 @@ impl<'a> Story<'a> {
         let explained = |key| open.causes(key).iter().filter(|cause| met(key, cause)).cloned().collect();
         let findings = self.had.iter().filter_map(|(key, raised)| past::finding(key, raised, explained(key)));
         let root = self.root.as_ref().and_then(|root| restore::key(&root.finding, &root.scope));
-        let status = Status {
+        let status = ClusterStatus {
             findings: findings.collect(),
             incidents: root.map(|root| alone(root, self.had.keys().cloned().collect())).into_iter().collect(),
             ..past::unjudged(self.source.about, self.began_ms)
@@ -510,8 +510,16 @@ fn root(source: Source<'_>) -> Option<Named> {
 
 /// An incident with only these findings.
 fn alone(root: FindingKey, findings: BTreeSet<FindingKey>) -> incident::Incident {
-    let (opened, state) = (Tick(0), IncidentState::Open);
-    incident::Incident { id: String::new(), opened, root, findings, state, times: 1, first: opened }
+    let (opened, state) = (MonotonicTime(0), IncidentState::Open);
+    incident::Incident {
+        id: String::new(),
+        opened_at: opened,
+        root,
+        findings,
+        state,
+        open_count: 1,
+        first_opened_at: opened,
+    }
 }
 
 /// A sentence of `defib status`, in quotation marks.
@@ -521,7 +529,7 @@ fn quoted(sentence: &str) -> String {
 
 /// Requests fail while this finding is open. A scheduler that fails costs none.
 fn fails_requests(key: &FindingKey) -> bool {
-    diagnosis::rule(key.rule).is_some_and(|rule| rule.class.hurts() && rule.part <= Component::Api)
+    diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class.is_failure() && rule.component <= Component::Apiserver)
 }
 
 /// Whether the state of the cluster is known for any of this time.

@@ -106,8 +106,8 @@ fn judged(cluster: &Cluster, source: Source<'_>, at_ms: i64, seq: i64) -> Stretc
     if rows.is_empty() {
         rows.push(seq);
     }
-    let sentence = if level.is_some() || status.cut_off { sentence } else { String::new() };
-    Stretch { from_ms: at_ms, until_ms: at_ms, level, sentence, cut_off: status.cut_off, is_watched: true, rows }
+    let sentence = if level.is_some() || status.self_isolated { sentence } else { String::new() };
+    Stretch { from_ms: at_ms, until_ms: at_ms, level, sentence, cut_off: status.self_isolated, is_watched: true, rows }
 }
 
 /// defib did not watch from then on.

@@ -1,6 +1,6 @@
 //! Unusual journals. `tests/cli/report.rs` tests the journals of whole outages.
 
-use defib_engine::settings::Mode;
+use defib_engine::settings::OperatingMode;
 use serde_json::{Value, json};
 
 use super::*;
@@ -37,7 +37,7 @@ fn report(rows: &[RecordRow], damaged: &[i64]) -> Option<Postmortem> {
         ..Watched::default()
     };
     let made = made(Source {
-        about: watched.about(Mode::Act),
+        about: watched.about(OperatingMode::Act),
         incident: "I-1",
         rows,
         damaged,

@@ -1,9 +1,9 @@
 //! What remains to be done after an incident.
 
 use defib_engine::diagnosis;
-use defib_engine::finding::{Class, FindingKey};
+use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::record::IncidentState;
-use defib_engine::status::Status;
+use defib_engine::status::ClusterStatus;
 use defib_journal::{machines, restore};
 
 use super::{Story, node, statement};
@@ -15,7 +15,7 @@ impl<'a> Story<'a> {
     /// What is still wrong, how to prevent that it returns, and what defib waits for.
     pub(super) fn to_do(&self) -> Vec<Statement> {
         let figures = machines::figures(self.source.rows.iter().map(|row| &row.body));
-        let known = Status { figures, ..Status::default() };
+        let known = ClusterStatus { node_metrics: figures, ..ClusterStatus::default() };
         let mut lines: Vec<Statement> = Vec::new();
         let mut point = |text: String, key: &FindingKey, rows: Vec<i64>| {
             lines.push(statement(text, rows.clone()));
@@ -31,7 +31,7 @@ impl<'a> Story<'a> {
         }
         let root = self.root.as_ref().and_then(|root| Some((root, restore::key(&root.finding, &root.scope)?)));
         if let Some((root, key)) = root.filter(|(_, key)| !wrong.iter().any(|(other, _)| other.rule == key.rule)) {
-            let lasting = diagnosis::rule(key.rule).is_some_and(|rule| rule.class == Class::Risk);
+            let lasting = diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class == Severity::Risk);
             let why = if lasting { "If nobody has yet, keep this from returning" } else { "If it returns" };
             point(format!("{why}: {}", self.titled(root)), &key, self.raised(key.rule));
         }

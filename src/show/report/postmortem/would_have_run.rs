@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib_engine::hold::AUTHORITY;
+use defib_engine::blocker::AUTHORITY_GUARD;
 use defib_journal::body::Hold;
 
 use super::statement;
@@ -19,7 +19,7 @@ const OLDER_LIFTS: [&str; 1] = ["until it is allowed"];
 /// Whether the mode `act` and a permission in the configuration would lift this block.
 pub(super) fn lacks_permission(hold: &Hold) -> bool {
     let is_older = OLDER_TEXTS.iter().any(|text| hold.text.starts_with(text)) || OLDER_LIFTS.contains(&&*hold.lifts);
-    hold.lacks_permission || hold.check == AUTHORITY && is_older
+    hold.lacks_permission || hold.check == AUTHORITY_GUARD && is_older
 }
 
 /// A block with its time, in Unix milliseconds.

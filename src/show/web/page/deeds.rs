@@ -1,7 +1,7 @@
 //! The actions in words for somebody who must decide: what each is called, and whether it can be undone.
 
 use defib_engine::action::{self, ActionClass};
-use defib_engine::command::Plan;
+use defib_engine::command::RecoveryPlan;
 
 const NO_SETTING: &str = "There is nothing to undo: it changes no setting and no data.";
 const REBOOT: &str = "No. The node is down until it has started again. Nothing on its disks is erased.";
@@ -35,18 +35,18 @@ pub(super) struct Deed {
 
 impl Deed {
     /// Saving logs matters only in a plan that does nothing else.
-    pub(super) fn of(plan: &Plan) -> Deed {
+    pub(super) fn of(plan: &RecoveryPlan) -> Deed {
         let matters = |step: &&String| plan.class == ActionClass::Harmless || !step.starts_with(DEEDS[0].0);
         let steps = || plan.steps.iter().filter(matters);
         let known = || steps().filter_map(|step| DEEDS.iter().find(|(name, ..)| step.starts_with(name)));
         let titles: Vec<String> = known().map(|(_, title, _)| title.replace("{node}", &plan.node)).collect();
-        let forms = steps().filter_map(|step| action::form(step.split(' ').next()?));
+        let forms = steps().filter_map(|step| action::find_action_spec(step.split(' ').next()?));
         // "Nothing to undo" must not stand beside a step that cannot be undone.
         let mut undo: Vec<&str> = known().map(|(.., undo)| *undo).filter(|undo| *undo != NO_SETTING).collect();
         if undo.is_empty() {
             undo.push(NO_SETTING);
         }
-        Deed { title: titles.join(". "), does: forms.map(|form| form.meaning).collect(), undo }
+        Deed { title: titles.join(". "), does: forms.map(|form| form.description).collect(), undo }
     }
 }
 
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn every_action_has_its_words() {
-        for form in action::FORMS {
+        for form in action::ACTION_SPECS {
             assert!(DEEDS.iter().any(|(name, ..)| *name == form.name), "{}", form.name);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::time::Human;
+use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
 use super::{Scene, absent, live_fold};
@@ -62,6 +62,6 @@ fn length(ms: f64) -> String {
     match ms {
         ..10.0 => format!("{ms:.1} ms"),
         10.0..1_000.0 => format!("{ms:.0} ms"),
-        _ => Human(Duration::try_from_secs_f64(ms / 1000.0).unwrap_or(Duration::MAX)).to_string(),
+        _ => HumanDuration(Duration::try_from_secs_f64(ms / 1000.0).unwrap_or(Duration::MAX)).to_string(),
     }
 }

@@ -2,7 +2,7 @@
 
 use defib_base::sanitize;
 use defib_base::wall_clock;
-use defib_engine::settings::Mode;
+use defib_engine::settings::OperatingMode;
 use maud::{DOCTYPE, Markup, html};
 
 use super::super::assets;
@@ -46,7 +46,7 @@ impl Face {
 pub(super) fn page(
     title: &str,
     tabs: &[Tab],
-    watched: Option<(&Watched, Mode)>,
+    watched: Option<(&Watched, OperatingMode)>,
     age: Age,
     open: Option<Open<'_>>,
     main: &Markup,
@@ -177,9 +177,9 @@ fn clusters(tabs: &[Tab], here: &str) -> Markup {
     }
 }
 
-fn mode(watched: &Watched, mode: Mode) -> Markup {
+fn mode(watched: &Watched, mode: OperatingMode) -> Markup {
     let may = match (mode, watched.armed.as_slice()) {
-        (Mode::Observe, _) => "says what it would do, touches nothing".to_owned(),
+        (OperatingMode::Observe, _) => "says what it would do, touches nothing".to_owned(),
         (_, []) => "no playbook is allowed here".to_owned(),
         (_, armed) => format!("may run {}", armed.join(", ")),
     };

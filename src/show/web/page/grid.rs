@@ -2,7 +2,7 @@
 //! cell of each node is coloured, the row of the cause, and what is wrong with the whole cluster.
 
 use defib_base::wall_clock;
-use defib_engine::finding::Layer;
+use defib_engine::finding::StackLayer;
 use maud::{Markup, html};
 
 use super::{Scene, live};
@@ -33,7 +33,7 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
     live("grid", "Where", &inside)
 }
 
-fn row(scene: &Scene<'_>, layer: Layer) -> Markup {
+fn row(scene: &Scene<'_>, layer: StackLayer) -> Markup {
     let nodes = &scene.watched.nodes;
     // A finding about the whole cluster belongs to no node's column.
     let whole = scene.state.cell(layer, "cluster");
@@ -51,15 +51,15 @@ fn row(scene: &Scene<'_>, layer: Layer) -> Markup {
 }
 
 /// The deepest layer that has the cause; none if defib is unsure, or nothing is lost.
-fn cause(state: &State) -> Option<Layer> {
+fn cause(state: &State) -> Option<StackLayer> {
     let root = state.root.as_ref()?;
     let known = state.headline.sure.as_deref() != Some(Sure::Unsure.name());
-    let mut layers = state.layers().into_iter().chain([Layer::Vip]);
+    let mut layers = state.layers().into_iter().chain([StackLayer::Vip]);
     layers.find(|layer| blames(&root.finding, *layer)).filter(|_| known && state.headline.state >= Level::Degraded)
 }
 
 /// The layer in which the node is worst off; among equals the deepest.
-fn worst(scene: &Scene<'_>, node: &str) -> Option<Layer> {
+fn worst(scene: &Scene<'_>, node: &str) -> Option<StackLayer> {
     scene.state.layers().into_iter().rev().max_by_key(|layer| scene.state.cell(*layer, node).level)
 }
 
@@ -84,12 +84,12 @@ fn logs(scene: &Scene<'_>) -> Markup {
 
 fn vip(scene: &Scene<'_>) -> Markup {
     let Some(vip) = &scene.state.vip else { return html! {} };
-    let found = scene.state.cell(Layer::Vip, "cluster");
+    let found = scene.state.cell(StackLayer::Vip, "cluster");
     let nodes = &scene.watched.nodes;
     let holder = scene.state.vip_holder.as_ref().filter(|holder| nodes.contains(holder));
     html! {
         tr.vip {
-            th scope="row" title=(vip) data-cause[cause(scene.state) == Some(Layer::Vip)] { (Layer::Vip.name()) }
+            th scope="row" title=(vip) data-cause[cause(scene.state) == Some(StackLayer::Vip)] { (StackLayer::Vip.name()) }
             @if let Some(holder) = holder {
                 @for node in nodes {
                     @if node == holder {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use defib_engine::settings::Mode;
+use defib_engine::settings::OperatingMode;
 use maud::{Markup, html};
 
 use super::{Age, Tab, address, fold, frame, words};
@@ -19,7 +19,7 @@ const EVENTS_SHOWN: usize = 6;
 
 /// The page. `all` are the cluster's incidents, the newest first.
 pub(in super::super) fn page(
-    (watched, mode): (&Watched, Mode),
+    (watched, mode): (&Watched, OperatingMode),
     (tabs, age): (&[Tab], Age),
     report: &Postmortem,
     all: &[Known],

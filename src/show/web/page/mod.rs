@@ -33,9 +33,9 @@ mod words;
 
 use std::time::Duration;
 
-use defib_engine::settings::Mode;
-use defib_engine::status::Status;
-use defib_engine::time::Tick;
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::MonotonicTime;
 use defib_journal::{Day, RecordRow};
 use maud::{Markup, html};
 
@@ -77,7 +77,7 @@ pub(super) struct Age {
     /// How long ago that was.
     pub(super) late: Duration,
     /// The same time on the engine's clock.
-    pub(super) tick: Tick,
+    pub(super) tick: MonotonicTime,
     /// Everything on the page is about a model, also the clock.
     pub(super) model: bool,
 }
@@ -91,7 +91,7 @@ pub(super) struct Scene<'a> {
     /// None while the cluster is in trouble, or the journal cannot be read.
     pub(super) quiet: Option<&'a Quiet>,
     /// The mode of the whole program.
-    pub(super) mode: Mode,
+    pub(super) mode: OperatingMode,
     pub(super) age: Age,
     pub(super) window: Window,
     /// Rows for the strips, newest first; the error in words if the journal cannot be read.
@@ -128,8 +128,8 @@ pub fn of_state(watched: &Watched, state: &State) -> String {
         watched,
         state,
         quiet: None,
-        mode: Mode::Observe,
-        age: Age { as_of_ms: state.as_of_ms, late: Duration::ZERO, tick: Tick(0), model: false },
+        mode: OperatingMode::Observe,
+        age: Age { as_of_ms: state.as_of_ms, late: Duration::ZERO, tick: MonotonicTime(0), model: false },
         window: Window::default(),
         strips: Ok(&[]),
         records: &[],
@@ -162,7 +162,7 @@ pub(super) fn cluster(scene: &Scene<'_>) -> String {
         div.folds { (place(&["restoration", "why", "figures", "blocked", "limits", "advice", "timeline"])) }
         (forms::section(scene))
     };
-    let mode = if scene.state.only_observed.is_some() { Mode::Observe } else { scene.mode };
+    let mode = if scene.state.only_observed.is_some() { OperatingMode::Observe } else { scene.mode };
     let open = frame::Open { cluster: &scene.watched.name, window: scene.window };
     frame::page(&scene.watched.name, scene.tabs, Some((scene.watched, mode)), scene.age, Some(open), &main)
 }
@@ -195,7 +195,7 @@ fn sections(scene: &Scene<'_>) -> Vec<(&'static str, Markup)> {
 }
 
 /// The state of a whole cluster with a sentence, for a list of clusters.
-pub(super) fn tab(watched: &Watched, mode: Mode, status: Option<&Status>) -> Tab {
+pub(super) fn tab(watched: &Watched, mode: OperatingMode, status: Option<&ClusterStatus>) -> Tab {
     let Headline { state: level, sentence, cause, since_ms, .. } = headline(watched.about(mode), status);
     Tab { name: watched.name.clone(), level, sentence, cause, since_ms }
 }

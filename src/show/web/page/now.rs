@@ -1,8 +1,8 @@
 //! The cause, and right below it what a person can do, with the commands. Then what defib does, or which playbook is
 //! the nearest to running and what blocks it.
 
-use defib_engine::route::WELL_FOR;
-use defib_engine::time::Human;
+use defib_engine::route::VIP_HEALTHY_FOR;
+use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
 use super::{Scene, absent, address, words};
@@ -84,7 +84,7 @@ fn route(route: &Route) -> Markup {
                 None => "past the VIP, but no API server is ready",
             }
             @if let Some(since) = route.direct_since_ms { ", since " (words::time(since)) }
-            ", until the VIP has been well for " (Human(WELL_FOR)) "."
+            ", until the VIP has been well for " (HumanDuration(VIP_HEALTHY_FOR)) "."
             @if let Some(command) = route.way().as_deref().and_then(|way| way.split('`').nth(1)) {
                 (words::command(command, true))
             }

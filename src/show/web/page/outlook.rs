@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib_engine::finding::Class;
+use defib_engine::finding::Severity;
 use maud::{Markup, html};
 
 use super::super::archive::DAY_MS;
@@ -56,14 +56,14 @@ fn certificate(state: &State, now_ms: i64) -> Markup {
 /// The first risk that the headline does not name, or else the first advice.
 fn risk(state: &State) -> Markup {
     const HEADING: &str = "Next risk";
-    let of = |class: Class| state.findings.iter().filter(move |one| one.class == class.name());
+    let of = |class: Severity| state.findings.iter().filter(move |one| one.class == class.name());
     let named = |one: &Open| {
         let alike = state.findings.iter().filter(|other| other.key.finding == one.key.finding);
         title(&one.key.finding, alike.map(|other| other.key.scope.as_str()))
     };
-    let risks = of(Class::Risk).filter(|one| !state.headline.sentence.contains(&named(one)));
-    let Some(first) = risks.chain(of(Class::Advice)).next() else {
-        let none = if of(Class::Risk).next().is_some() { "No other" } else { "None known" };
+    let risks = of(Severity::Risk).filter(|one| !state.headline.sentence.contains(&named(one)));
+    let Some(first) = risks.chain(of(Severity::Advice)).next() else {
+        let none = if of(Severity::Risk).next().is_some() { "No other" } else { "None known" };
         return fact(HEADING, &html! { (none) }, &html! { code { "defib audit" } " looks at the settings, too." });
     };
     let more = html! { a href={ "/findings#" (first.key.finding) } { "What you can do about it" } };

@@ -2,10 +2,10 @@
 //! the steps for people. Every other playbook is folded, with each check and its figures.
 
 use defib_engine::action::ActionClass;
-use defib_engine::command::{Plan, Preview};
-use defib_engine::hold::{self, Lift};
-use defib_engine::status::Status;
-use defib_engine::time::Tick;
+use defib_engine::blocker::{self, UnblockCondition};
+use defib_engine::command::{RecoveryPlan, RecoveryPreview};
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::MonotonicTime;
 use maud::{Markup, html};
 
 use super::super::act::Wish;
@@ -20,26 +20,26 @@ use crate::report::titled;
 struct Review<'a> {
     cluster: &'a str,
     about: About<'a>,
-    tick: Tick,
+    tick: MonotonicTime,
     wish: Wish,
     stamp: Option<&'a Stamp>,
 }
 
 /// A plan with its place in the preview, which makes the number of its form unique.
-type Placed<'a> = (usize, &'a Plan);
+type Placed<'a> = (usize, &'a RecoveryPlan);
 
 pub(in super::super) fn page(
     (watched, settled): (&Watched, &Settled),
     (tabs, age): (&[Tab], Age),
-    status: Option<&Status>,
-    (preview, wish): (Result<&Preview, &str>, Wish),
+    status: Option<&ClusterStatus>,
+    (preview, wish): (Result<&RecoveryPreview, &str>, Wish),
     stamp: Option<&Stamp>,
 ) -> String {
     let review = Review { cluster: &watched.name, about: watched.about(settled.mode), tick: age.tick, wish, stamp };
     let plans = preview.map_or(&[][..], |preview| preview.plans.as_slice());
     let first = nearest(plans, wish);
     let rest = plans.iter().enumerate().filter(|(at, _)| first.is_none_or(|(first, _)| first != *at));
-    let (called, others): (Vec<Placed<'_>>, Vec<Placed<'_>>) = rest.partition(|(_, plan)| plan.called_for.is_some());
+    let (called, others): (Vec<Placed<'_>>, Vec<Placed<'_>>) = rest.partition(|(_, plan)| plan.trigger.is_some());
     let headline = headline(review.about, status);
     // The card on top stands for the step that calls defib.
     let by_hand = headline.next.iter().filter(|step| first.is_none() || !step.starts_with(RECOVER));
@@ -76,34 +76,35 @@ pub(in super::super) fn page(
 
 /// The first plan that repairs what is wrong and would run; else the one that is nearest to that. Saving logs repairs
 /// nothing, and defib never recommends to erase a node.
-fn nearest(plans: &[Plan], wish: Wish) -> Option<Placed<'_>> {
+fn nearest(plans: &[RecoveryPlan], wish: Wish) -> Option<Placed<'_>> {
     let repairs = |(_, plan): &Placed<'_>| {
-        let elsewhere = plan.judgement.holds.iter().any(|hold| hold.lifts == Lift::Elsewhere);
-        plan.called_for.is_some() && !elsewhere && ![ActionClass::Harmless, ActionClass::Erasing].contains(&plan.class)
+        let elsewhere =
+            plan.check_results.blockers.iter().any(|hold| hold.unblock_condition == UnblockCondition::NotApplicable);
+        plan.trigger.is_some() && !elsewhere && ![ActionClass::Harmless, ActionClass::Erasing].contains(&plan.class)
     };
-    let distance = |(_, plan): &Placed<'_>| match plan.would() {
+    let distance = |(_, plan): &Placed<'_>| match plan.would_run() {
         true => None,
-        false => Some((would(plan, wish).is_none(), plan.class, plan.judgement.holds.len())),
+        false => Some((would(plan, wish).is_none(), plan.class, plan.check_results.blockers.len())),
     };
     plans.iter().enumerate().filter(repairs).min_by_key(distance)
 }
 
 impl Review<'_> {
-    fn on_top(&self, (at, plan): Placed<'_>, all: &[Plan]) -> Markup {
-        let alike = all.iter().filter(|one| one.playbook == plan.playbook && one.node != plan.node && one.would());
+    fn on_top(&self, (at, plan): Placed<'_>, all: &[RecoveryPlan]) -> Markup {
+        let alike = all.iter().filter(|one| one.playbook == plan.playbook && one.node != plan.node && one.would_run());
         let alike: Vec<&str> = alike.map(|one| one.node.as_str()).collect();
         html! {
-            p.label { @if plan.would() { "defib recommends" } @else { "Nothing can run now. The nearest action:" } }
+            p.label { @if plan.would_run() { "defib recommends" } @else { "Nothing can run now. The nearest action:" } }
             h2.deed { (Deed::of(plan).title) }
             (self.facts(plan))
             (self.decision((at, plan), true))
-            @if plan.would() && self.stamp.is_some() && !alike.is_empty() {
+            @if plan.would_run() && self.stamp.is_some() && !alike.is_empty() {
                 p.quiet {
                     "This repairs only " (plan.node) ". It could also run on " (alike.join(", "))
                     ": if the cluster is not healthy afterwards, come back to this page."
                 }
             }
-            (fold("checks", &html! { (plan.judgement.passed.len()) " safety checks passed" }, &passed(plan)))
+            (fold("checks", &html! { (plan.check_results.passed.len()) " safety checks passed" }, &passed(plan)))
         }
     }
 
@@ -113,7 +114,7 @@ impl Review<'_> {
                 details.review {
                     summary {
                         (Deed::of(plan).title) " "
-                        span.quiet { (plan.playbook) @if !plan.would() { ", blocked" } }
+                        span.quiet { (plan.playbook) @if !plan.would_run() { ", blocked" } }
                     }
                     (self.facts(plan)) (self.decision((at, plan), false)) (passed(plan))
                 }
@@ -123,25 +124,25 @@ impl Review<'_> {
     }
 
     /// Why, what it does, whether it can be undone, and what blocks it.
-    fn facts(&self, plan: &Plan) -> Markup {
+    fn facts(&self, plan: &RecoveryPlan) -> Markup {
         let Deed { does, undo, .. } = Deed::of(plan);
         html! {
             dl.facts {
-                @if let Some(key) = &plan.called_for {
+                @if let Some(key) = &plan.trigger {
                     @let node = key.subject.node().map_or("", String::as_str);
                     dt { "Why" } dd { (words::capital(&titled(key.rule, &[node]))) "." }
                 }
                 dt { "What it does" } dd { @for one in does { (words::typed(&words::capital(one))) ". " } }
                 dt { "Can it be undone?" } dd { (words::typed(&undo.join(" "))) }
-                @if !plan.proof.suffices() {
+                @if !plan.proof.is_sufficient() {
                     dt { "Unproven" }
                     dd.warning { "It was tested only in simulation, never on a real etcd, kubelet and API server." }
                 }
-                @if !plan.would() {
+                @if !plan.would_run() {
                     dt { "Blocked by" }
                     dd {
-                        @for hold in &plan.judgement.holds {
-                            p { (hold.reason) "; " (hold.lifts.describe(self.tick)) " " code { (hold.check) } }
+                        @for hold in &plan.check_results.blockers {
+                            p { (hold.reason) "; " (hold.unblock_condition.describe(self.tick)) " " code { (hold.check) } }
                         }
                     }
                 }
@@ -151,7 +152,7 @@ impl Review<'_> {
 
     /// The form that starts the plan. For a blocked plan: a link to the options that pass the block, if there are any.
     fn decision(&self, (at, plan): Placed<'_>, recommended: bool) -> Markup {
-        match (plan.would(), self.stamp, would(plan, self.wish)) {
+        match (plan.would_run(), self.stamp, would(plan, self.wish)) {
             (true, Some(stamp), _) => {
                 let stamp = Stamp { number: format!("{}-{at}", stamp.number), ..stamp.clone() };
                 self.run(plan, &stamp, recommended)
@@ -175,7 +176,7 @@ impl Review<'_> {
         }
     }
 
-    fn run(&self, plan: &Plan, stamp: &Stamp, recommended: bool) -> Markup {
+    fn run(&self, plan: &RecoveryPlan, stamp: &Stamp, recommended: bool) -> Markup {
         let inside = html! {
             (forms::hidden("playbook", &plan.playbook))
             (forms::hidden("node", &plan.node))
@@ -192,10 +193,10 @@ impl Review<'_> {
 }
 
 /// The playbook in its own words, and the checks that passed.
-fn passed(plan: &Plan) -> Markup {
+fn passed(plan: &RecoveryPlan) -> Markup {
     html! {
         ul.holds {
-            @for (check, text) in &plan.judgement.passed {
+            @for (check, text) in &plan.check_results.passed {
                 li { (words::sign(Level::Well)) " " code { (check) } ": " (text) }
             }
         }
@@ -217,12 +218,12 @@ fn wished(wish: Wish) -> Option<&'static str> {
 }
 
 /// The options with which nothing would block the plan, as far as is known; none if no option helps.
-fn would(plan: &Plan, wish: Wish) -> Option<Wish> {
+fn would(plan: &RecoveryPlan, wish: Wish) -> Option<Wish> {
     let mut more = wish;
-    for hold in &plan.judgement.holds {
-        match (hold.check, &hold.lifts) {
-            (hold::WHEN, Lift::At(_)) => more.waive_for = true,
-            (hold::BUDGET, Lift::At(_)) => more.pass_limits = true,
+    for hold in &plan.check_results.blockers {
+        match (hold.check, &hold.unblock_condition) {
+            (blocker::WHEN_CONDITION, UnblockCondition::At(_)) => more.waive_for = true,
+            (blocker::BUDGET_GUARD, UnblockCondition::At(_)) => more.pass_limits = true,
             _ => return None,
         }
     }

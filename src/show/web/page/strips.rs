@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use defib_base::wall_clock;
-use defib_engine::finding::Layer;
-use defib_engine::time::Human;
+use defib_engine::finding::StackLayer;
+use defib_engine::time::HumanDuration;
 use defib_journal::RecordRow;
 use maud::{Markup, html};
 
@@ -49,7 +49,7 @@ fn span_ms(scene: &Scene<'_>, rows: &[RecordRow]) -> i64 {
     let (headline, now_ms, usual_ms) = (&scene.state.headline, scene.age.as_of_ms, Window::Quarter.millis());
     let since_ms = headline.since_ms.filter(|_| headline.state >= Level::Degraded);
     // Earlier trouble must not crowd out an outage that goes on.
-    let earlier = Layer::ROWS.into_iter().filter(|_| headline.state != Level::Outage);
+    let earlier = StackLayer::ROWS.into_iter().filter(|_| headline.state != Level::Outage);
     let earlier = earlier.flat_map(|layer| history::of_layer(layer, rows, now_ms.saturating_sub(usual_ms), now_ms));
     let earlier = earlier.filter(|one| one.level >= Some(Level::Degraded)).map(|one| one.from_ms);
     let Some(began_ms) = earlier.chain(since_ms).min() else { return usual_ms };
@@ -69,7 +69,7 @@ fn strips(scene: &Scene<'_>, rows: &[RecordRow]) -> Markup {
     let from_ms = now_ms.saturating_sub(span_ms);
     let mut actions = history::actions(rows, from_ms);
     actions.drain(..actions.len().saturating_sub(ACTIONS_MAX));
-    let layers = Layer::ROWS.into_iter().filter(|layer| *layer != Layer::Vip || scene.watched.vip.is_some());
+    let layers = StackLayer::ROWS.into_iter().filter(|layer| *layer != StackLayer::Vip || scene.watched.vip.is_some());
     let layers: Vec<_> = layers.map(|layer| (layer, history::of_layer(layer, rows, from_ms, now_ms))).collect();
     html! {
         div.strips {
@@ -87,7 +87,7 @@ fn strips(scene: &Scene<'_>, rows: &[RecordRow]) -> Markup {
     }
 }
 
-fn draw(layer: Layer, stretches: &[Stretch], from_ms: i64, now_ms: i64) -> Markup {
+fn draw(layer: StackLayer, stretches: &[Stretch], from_ms: i64, now_ms: i64) -> Markup {
     let span_ms = now_ms - from_ms;
     // A bar that was widened covers its milder neighbours.
     let mut worst_last = stretches.to_vec();
@@ -133,7 +133,7 @@ fn marks(actions: &[(i64, String)], from_ms: i64, now_ms: i64) -> Markup {
 /// `outage 03:11:20Z to 03:14:02Z, 2m42s`.
 fn tooltip(stretch: &Stretch) -> String {
     let (from, until) = (wall_clock::format_time(stretch.from_ms), wall_clock::format_time(stretch.until_ms));
-    let length = Human(words::between(stretch.from_ms, stretch.until_ms));
+    let length = HumanDuration(words::between(stretch.from_ms, stretch.until_ms));
     format!("{} {from} to {until}, {length}", name(stretch.level))
 }
 
@@ -142,13 +142,13 @@ fn name(level: Option<Level>) -> &'static str {
 }
 
 /// A strip as a sentence, for screen readers.
-fn spoken(layer: Layer, stretches: &[Stretch]) -> String {
+fn spoken(layer: StackLayer, stretches: &[Stretch]) -> String {
     let mut totals: BTreeMap<Option<Level>, Duration> = BTreeMap::new();
     for stretch in stretches {
         *totals.entry(stretch.level).or_default() += words::between(stretch.from_ms, stretch.until_ms);
     }
     let parts: Vec<String> =
-        totals.iter().rev().map(|(level, length)| format!("{} for {}", name(*level), Human(*length))).collect();
+        totals.iter().rev().map(|(level, length)| format!("{} for {}", name(*level), HumanDuration(*length))).collect();
     format!("{}: {}", layer.name(), parts.join(", "))
 }
 

@@ -2,17 +2,17 @@
 
 mod first;
 
-use defib_engine::finding::{Class, FindingKey, Layer, Subject};
-use defib_engine::hold::{Hold, Judgement, Lift};
+use defib_engine::blocker::{Blocker, CheckResults, UnblockCondition};
+use defib_engine::finding::{FindingKey, FindingSubject, Severity, StackLayer};
 use defib_engine::incident::Incident;
-use defib_engine::ledger::LimitUse;
-use defib_engine::observation::{Failure, ProbeKind, Stage};
-use defib_engine::proof::Proof;
-use defib_engine::reason::{Figure, Reason, UnknownReason};
+use defib_engine::ledger::LimitUsage;
+use defib_engine::observation::{ProbeFailure, ProbeKind, TimeoutStage};
+use defib_engine::proof::PlaybookProof;
+use defib_engine::reason::{MessageValue, ReasonMessage, UnknownReason};
 use defib_engine::record::IncidentState;
-use defib_engine::settings::Mode;
-use defib_engine::status::{Decision, Finding, RunStatus, Unknown};
-use defib_engine::time::{Now, UnixMs};
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::{Finding, PlaybookDecision, RunStatus, UnknownCondition};
+use defib_engine::time::{ClockReading, UnixMs};
 use defib_journal::Body;
 use serde_json::json;
 
@@ -38,75 +38,95 @@ fn watched() -> Watched {
     }
 }
 
-fn said(text: &str) -> Reason {
-    Reason::new("{text}", vec![("text", Figure::Text(text.to_owned()))])
+fn said(text: &str) -> ReasonMessage {
+    ReasonMessage::new("{text}", vec![("text", MessageValue::Text(text.to_owned()))])
 }
 
 fn key(rule: &'static str, node: Option<&str>) -> FindingKey {
-    FindingKey { rule, subject: node.map_or(Subject::Cluster, |node| Subject::Node(node.to_owned())) }
+    FindingKey { rule, subject: node.map_or(FindingSubject::Cluster, |node| FindingSubject::Node(node.to_owned())) }
 }
 
-fn finding(key: FindingKey, layer: Layer, since_s: i64, text: &str, causes: &[FindingKey]) -> Finding {
+fn finding(key: FindingKey, layer: StackLayer, since_s: i64, text: &str, causes: &[FindingKey]) -> Finding {
     let since = UnixMs(NOW_MS - since_s * 1_000);
-    let (class, text, explained_by) = (Class::Outage, text.to_owned(), causes.to_vec());
+    let (class, text, explained_by) = (Severity::Outage, text.to_owned(), causes.to_vec());
     Finding { key, layer, class, since, last_seen: None, text, explained_by }
 }
 
-fn healthy() -> Status {
-    Status { now: Now { mono: Tick(900_000), wall: UnixMs(NOW_MS) }, store_answers: true, ..Status::default() }
+fn healthy() -> ClusterStatus {
+    ClusterStatus {
+        now: ClockReading { mono: MonotonicTime(900_000), wall: UnixMs(NOW_MS) },
+        journal_available: true,
+        ..ClusterStatus::default()
+    }
 }
 
-fn outage() -> Status {
+fn outage() -> ClusterStatus {
     let quorum = key("etcd-quorum-lost", None);
     let frozen = key("machine-unreachable", Some("cp3"));
     let mut findings = vec![
-        finding(frozen.clone(), Layer::Machine, 160, "no answer on any path for 2m40s", &[]),
-        finding(quorum.clone(), Layer::Etcd, 150, "1 of 3 members serves, 2 are needed", std::slice::from_ref(&frozen)),
-        finding(key("etcd-member-hung", Some("cp2")), Layer::Etcd, 151, "TCP is accepted, nothing is answered", &[]),
+        finding(frozen.clone(), StackLayer::Machine, 160, "no answer on any path for 2m40s", &[]),
+        finding(
+            quorum.clone(),
+            StackLayer::Etcd,
+            150,
+            "1 of 3 members serves, 2 are needed",
+            std::slice::from_ref(&frozen),
+        ),
+        finding(
+            key("etcd-member-hung", Some("cp2")),
+            StackLayer::Etcd,
+            151,
+            "TCP is accepted, nothing is answered",
+            &[],
+        ),
     ];
     for node in ["cp1", "cp2"] {
         let text = format!("{node}'s kubelet waits 2m40s before the next start");
         let down = key("apiserver-crash-looping", Some(node));
-        findings.push(finding(down, Layer::Apiserver, 120, &text, std::slice::from_ref(&quorum)));
+        findings.push(finding(down, StackLayer::Apiserver, 120, &text, std::slice::from_ref(&quorum)));
     }
     let causes = [key("apiserver-crash-looping", Some("cp1"))];
-    findings.push(finding(key("vip-lost", None), Layer::Vip, 100, "connect-timeout", &causes));
+    findings.push(finding(key("vip-lost", None), StackLayer::Vip, 100, "connect-timeout", &causes));
     let incident = Incident {
         id: "I-7".to_owned(),
-        opened: Tick(740_000),
+        opened_at: MonotonicTime(740_000),
         root: frozen,
         findings: findings.iter().map(|finding| finding.key.clone()).collect(),
         state: IncidentState::Open,
-        times: 1,
-        first: Tick(740_000),
+        open_count: 1,
+        first_opened_at: MonotonicTime(740_000),
     };
-    let hold = |check, text: &str, lifts| Hold { check, reason: said(text), lifts };
-    let decision = |node: &str, holds| Decision {
+    let hold = |check, text: &str, lifts| Blocker { check, reason: said(text), unblock_condition: lifts };
+    let decision = |node: &str, holds| PlaybookDecision {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
         finding: key("apiserver-down", Some(node)),
-        judgement: Judgement { passed: vec![("fresh", said("7 probes, the oldest 2.1s"))], holds },
-        proof: Proof::Unproven,
+        check_results: CheckResults { passed: vec![("fresh", said("7 probes, the oldest 2.1s"))], blockers: holds },
+        proof: PlaybookProof::Unproven,
     };
-    Status {
+    ClusterStatus {
         findings,
-        unknown: vec![Unknown {
+        unknown: vec![UnknownCondition {
             key: key("apiserver-down", Some("cp3")),
-            layer: Layer::Apiserver,
-            class: Class::Outage,
-            why: UnknownReason::Failed {
+            layer: StackLayer::Apiserver,
+            class: Severity::Outage,
+            reason: UnknownReason::Failed {
                 probe: ProbeKind::TalosContainers,
-                failure: Failure::Timeout(Stage::Response),
+                failure: ProbeFailure::Timeout(TimeoutStage::Response),
             },
         }],
         incidents: vec![incident],
         decisions: vec![
-            decision("cp1", vec![hold("authority", "mode observe", Lift::Person)]),
+            decision("cp1", vec![hold("authority", "mode observe", UnblockCondition::OperatorChange)]),
             decision(
                 "cp2",
                 vec![
-                    hold("quorum", "1 of 3 members serves, 2 are needed", Lift::Clears("etcd-quorum-lost")),
-                    hold("budget", "cp2 2 of 2 per 1h used", Lift::At(Tick(2_340_000))),
+                    hold(
+                        "quorum",
+                        "1 of 3 members serves, 2 are needed",
+                        UnblockCondition::FindingCloses("etcd-quorum-lost"),
+                    ),
+                    hold("budget", "cp2 2 of 2 per 1h used", UnblockCondition::At(MonotonicTime(2_340_000))),
                 ],
             ),
         ],
@@ -151,13 +171,13 @@ fn rows() -> Vec<RecordRow> {
 
 /// Builds the scene that every page test shows, and passes it to `show`.
 fn scene<T>(
-    (watched, status): (&Watched, Option<&Status>),
+    (watched, status): (&Watched, Option<&ClusterStatus>),
     rows: &[RecordRow],
     late: Duration,
     show: impl FnOnce(Scene<'_>) -> T,
 ) -> T {
-    let age = Age { as_of_ms: NOW_MS, late, tick: Tick(900_000), model: false };
-    let tabs = [tab(watched, Mode::Observe, status)];
+    let age = Age { as_of_ms: NOW_MS, late, tick: MonotonicTime(900_000), model: false };
+    let tabs = [tab(watched, OperatingMode::Observe, status)];
     let frame = Frame {
         watched: Watched { talos: true, ..watched.clone() },
         as_of_ms: NOW_MS,
@@ -169,7 +189,7 @@ fn scene<T>(
         watched,
         state: &state(frame, status),
         quiet: None,
-        mode: Mode::Observe,
+        mode: OperatingMode::Observe,
         age,
         window: Window::default(),
         strips: Ok(rows),
@@ -183,7 +203,7 @@ fn scene<T>(
     })
 }
 
-fn shown(watched: &Watched, status: Option<&Status>, rows: &[RecordRow], late: Duration) -> String {
+fn shown(watched: &Watched, status: Option<&ClusterStatus>, rows: &[RecordRow], late: Duration) -> String {
     let stamp = stamp();
     scene((watched, status), rows, late, |scene| cluster(&Scene { stamp: Some(&stamp), ..scene }))
 }
@@ -261,7 +281,7 @@ fn what_is_not_judged_or_not_told_is_never_green() {
     let unjudged = shown(&watched(), None, &[], Duration::ZERO);
     assert!(read(&unjudged).contains("? Unknown Not judged yet"));
     assert!(!unjudged.contains(r#"<td class="well""#));
-    let only = Status { unknown: outage().unknown, ..healthy() };
+    let only = ClusterStatus { unknown: outage().unknown, ..healthy() };
     let page = shown(&watched(), Some(&only), &rows(), Duration::ZERO);
     let text = read(&page);
     assert!(text.contains("? Unknown Whether people can use the cluster is not known: the containers"), "{text}");
@@ -285,12 +305,12 @@ fn a_run_is_shown_while_it_goes() {
         node: "cp1".into(),
         phase: "acts",
         effect: None,
-        starts: None,
-        repairs: true,
+        starts_at: None,
+        modifies_node: true,
     };
     let said = "R-3 is under way";
     let page = |run| {
-        let status = Status { run, ..outage() };
+        let status = ClusterStatus { run, ..outage() };
         scene((&watched(), Some(&status)), &[], Duration::ZERO, |scene| cluster(&Scene { said: Some(said), ..scene }))
     };
     let (during, after) = (page(Some(run)), page(None));
@@ -301,15 +321,20 @@ fn a_run_is_shown_while_it_goes() {
 
 #[test]
 fn whose_copy_to_go_on_from_is_shown_while_quorum_is_lost_with_every_address() {
-    use defib_engine::restoration::{Copy, Restoration, Source};
-    let copy = |node: &str, source| Copy { node: node.into(), told: Some((1_200, UnixMs(NOW_MS))), source };
-    let restoration = Restoration {
-        missing: 1,
-        mute: vec!["cp2".into(), "cp3".into()],
-        copies: vec![copy("cp1", Source::Member), copy("cp2", Source::Nowhere), copy("cp3", Source::Nowhere)],
-        from: Ok("cp1".into()),
+    use defib_engine::restoration::{EtcdCopySource, EtcdDataCopy, EtcdRestorePlan};
+    let copy =
+        |node: &str, source| EtcdDataCopy { node: node.into(), last_index: Some((1_200, UnixMs(NOW_MS))), source };
+    let restoration = EtcdRestorePlan {
+        missing_voters: 1,
+        unresponsive: vec!["cp2".into(), "cp3".into()],
+        copies: vec![
+            copy("cp1", EtcdCopySource::Member),
+            copy("cp2", EtcdCopySource::Unavailable),
+            copy("cp3", EtcdCopySource::Unavailable),
+        ],
+        restore_from: Ok("cp1".into()),
     };
-    let status = Status { restoration: Some(restoration), ..outage() };
+    let status = ClusterStatus { restore_plan: Some(restoration), ..outage() };
     let page = read(&shown(&watched(), Some(&status), &[], Duration::ZERO));
     assert!(page.contains("If quorum cannot come back"), "{page}");
     assert!(page.contains("talosctl -n 192.0.2.11 -e 192.0.2.11 etcd snapshot ./etcd-cp1.db"), "{page}");
@@ -328,8 +353,8 @@ fn no_name_and_no_evidence_is_ever_markup() {
     let mut status = outage();
     for finding in &mut status.findings {
         finding.text = HOSTILE.to_owned();
-        if finding.key.subject != Subject::Cluster {
-            finding.key.subject = Subject::Node(HOSTILE.to_owned());
+        if finding.key.subject != FindingSubject::Cluster {
+            finding.key.subject = FindingSubject::Node(HOSTILE.to_owned());
         }
     }
     for incident in &mut status.incidents {
@@ -338,18 +363,22 @@ fn no_name_and_no_evidence_is_ever_markup() {
     }
     for decision in &mut status.decisions {
         (decision.playbook, decision.node) = (HOSTILE.to_owned(), HOSTILE.to_owned());
-        decision.judgement.passed.push(("fresh", said(HOSTILE)));
-        decision.judgement.holds.push(Hold { check: "quorum", reason: said(HOSTILE), lifts: Lift::Person });
+        decision.check_results.passed.push(("fresh", said(HOSTILE)));
+        decision.check_results.blockers.push(Blocker {
+            check: "quorum",
+            reason: said(HOSTILE),
+            unblock_condition: UnblockCondition::OperatorChange,
+        });
     }
-    status.unknown[0].why = said(HOSTILE).into();
+    status.unknown[0].reason = said(HOSTILE).into();
     status.run = Some(RunStatus {
         id: HOSTILE.into(),
         playbook: HOSTILE.into(),
         node: HOSTILE.into(),
         phase: "acts",
         effect: None,
-        starts: None,
-        repairs: true,
+        starts_at: None,
+        modifies_node: true,
     });
     let mut rows = rows();
     for row in &mut rows {
@@ -359,8 +388,8 @@ fn no_name_and_no_evidence_is_ever_markup() {
         row.body = Body::read(&row.kind, &row.json);
     }
     rows.push(RecordRow::read(11, NOW_MS, "prod", HOSTILE, json!({"text": HOSTILE})));
-    let tabs = [tab(&watched, Mode::Observe, Some(&status)), tab(&watched, Mode::Observe, None)];
-    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: false };
+    let tabs = [tab(&watched, OperatingMode::Observe, Some(&status)), tab(&watched, OperatingMode::Observe, None)];
+    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: false };
     let whole = shown(&watched, Some(&status), &rows, Duration::ZERO);
     let live = scene((&watched, Some(&status)), &rows, Duration::ZERO, |scene| parts(&scene));
     let live = live.sections.into_iter().map(|(_, text)| text).chain([live.face]).collect();
@@ -380,8 +409,8 @@ fn what_nobody_sees_is_shown_on_the_page() {
 
 #[test]
 fn every_page_of_a_model_says_so() {
-    let tabs = [tab(&watched(), Mode::Observe, Some(&healthy()))];
-    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: true };
+    let tabs = [tab(&watched(), OperatingMode::Observe, Some(&healthy()))];
+    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: true };
     for page in [overview(&tabs, &Days::new(), age), message("Not here", "There is no such page.", "/", true)] {
         assert!(page.contains(crate::api::MODEL), "{page}");
     }
@@ -391,8 +420,11 @@ fn every_page_of_a_model_says_so() {
 #[test]
 fn several_clusters_stand_worst_first() {
     let other = Watched { name: "home".to_owned(), ..watched() };
-    let tabs = [tab(&other, Mode::Observe, Some(&healthy())), tab(&watched(), Mode::Observe, Some(&outage()))];
-    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: false };
+    let tabs = [
+        tab(&other, OperatingMode::Observe, Some(&healthy())),
+        tab(&watched(), OperatingMode::Observe, Some(&outage())),
+    ];
+    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: false };
     let page = overview(&tabs, &Days::new(), age);
     assert!(read(&page).contains("2 clusters: 1 outage, 1 healthy"));
     let list = page.split("<ul class=\"overview\">").nth(1).unwrap();
@@ -401,15 +433,15 @@ fn several_clusters_stand_worst_first() {
 
 #[test]
 fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
-    let pause = defib_engine::pause::Pause {
+    let pause = defib_engine::pause::ClusterPause {
         kind: defib_engine::pause::PauseKind::Command,
-        holds: defib_engine::action::ActionClass::Harmless,
+        blocks_from: defib_engine::action::ActionClass::Harmless,
         by: "ann@ops <b>".to_owned(),
         reason: "host <i>maintenance</i>".to_owned(),
         since: UnixMs(NOW_MS - 60_000),
         until: Some(UnixMs(NOW_MS + 600_000)),
     };
-    let status = Status { pauses: vec![pause], ..healthy() };
+    let status = ClusterStatus { pauses: vec![pause], ..healthy() };
     let page = shown(&watched(), Some(&status), &[], Duration::ZERO);
     let said = "Paused by ann@ops &lt;b&gt;: host &lt;i&gt;maintenance&lt;/i&gt;; since 03:13:07Z, until 03:24:07Z";
     assert!(read(&page).contains(said), "{page}");
@@ -420,33 +452,36 @@ fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
 
 #[test]
 fn a_review_offers_only_what_no_guard_holds() {
-    use defib_engine::command::{Plan, Preview};
-    let plan = |node: &str, held: Option<(&'static str, Lift)>| Plan {
+    use defib_engine::command::{RecoveryPlan, RecoveryPreview};
+    let plan = |node: &str, held: Option<(&'static str, UnblockCondition)>| RecoveryPlan {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
-        called_for: Some(key("apiserver-crash-looping", Some(node))),
+        trigger: Some(key("apiserver-crash-looping", Some(node))),
         steps: vec!["collect-evidence".to_owned(), "restart-service kubelet".to_owned()],
         class: defib_engine::action::ActionClass::Service,
-        proof: Proof::Unproven,
-        judgement: Judgement {
+        proof: PlaybookProof::Unproven,
+        check_results: CheckResults {
             passed: vec![("fresh", said("7 probes"))],
-            holds: held.map(|(check, lifts)| Hold { check, reason: said("no room"), lifts }).into_iter().collect(),
+            blockers: held
+                .map(|(check, lifts)| Blocker { check, reason: said("no room"), unblock_condition: lifts })
+                .into_iter()
+                .collect(),
         },
         limits: "cp1 0 of 2 per 1h used".to_owned(),
         verify: "apiserver-crash-looping gone within 3m".to_owned(),
         fingerprint: "f1".to_owned(),
     };
-    let later = Lift::At(Tick(60_000));
+    let later = UnblockCondition::At(MonotonicTime(60_000));
     let plans = vec![
         plan("cp1", None),
         plan("cp2", Some(("quorum", later.clone()))),
         plan("cp3", Some(("budget", later.clone()))),
-        plan("cp4", Some(("budget", Lift::Ack))),
+        plan("cp4", Some(("budget", UnblockCondition::Ack))),
         plan("cp5", Some(("when", later))),
     ];
-    let preview = Preview { cluster: "prod".to_owned(), plans };
+    let preview = RecoveryPreview { cluster: "prod".to_owned(), plans };
     let settled = Settled::default();
-    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: false };
+    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: false };
     let page = |wish, stamp: Option<&Stamp>| {
         review((&watched(), &settled), (&[], age), Some(&outage()), (Ok(&preview), wish), stamp)
     };
@@ -479,23 +514,23 @@ fn a_review_offers_only_what_no_guard_holds() {
 #[test]
 fn the_limits_are_gauges_with_figures_in_words() {
     let hour = Duration::from_secs(3600);
-    let one = |subject, used, room_at, exhausted| LimitUse {
+    let one = |subject, used, room_at, exhausted| LimitUsage {
         playbook: "restart-kubelet".to_owned(),
         subject,
         used,
-        of: 2,
+        max_runs: 2,
         window: hour,
-        room_at,
+        available_at: room_at,
         exhausted,
     };
-    let node = |name: &str| Subject::Node(name.to_owned());
+    let node = |name: &str| FindingSubject::Node(name.to_owned());
     let limits = vec![
-        one(Subject::Cluster, 1, None, false),
-        one(node("cp1"), 3, Some(Tick(2_340_000)), false),
+        one(FindingSubject::Cluster, 1, None, false),
+        one(node("cp1"), 3, Some(MonotonicTime(2_340_000)), false),
         one(node("cp2"), 0, None, false),
         one(node("cp3"), 1, None, true),
     ];
-    let status = Status { limits: limits.into(), ..healthy() };
+    let status = ClusterStatus { limits: limits.into(), ..healthy() };
     let page = shown(&watched(), Some(&status), &[], Duration::ZERO);
     let gauge = |class: &str, text: &str, value: u32, scope: &str| {
         let meter =
@@ -511,36 +546,36 @@ fn the_limits_are_gauges_with_figures_in_words() {
 
 #[test]
 fn the_address_stands_on_its_holder_where_the_certificate_tells() {
-    let row = |status: &Status| {
+    let row = |status: &ClusterStatus| {
         let page = shown(&watched(), Some(status), &[], Duration::ZERO);
         read(page.split(r#"<tr class="vip">"#).nth(1).unwrap().split("</tr>").next().unwrap())
     };
-    let held = Status { vip_holder: Some("cp2".to_owned()), ..healthy() };
+    let held = ClusterStatus { vip_holder: Some("cp2".to_owned()), ..healthy() };
     assert_eq!(row(&held), "vip–✓ ok on cp2–");
     assert_eq!(row(&healthy()), "vip✓ ok");
 }
 
 #[test]
 fn the_way_past_a_dead_address_is_said_with_its_node_and_since_when() {
-    use defib_engine::route::Route;
+    use defib_engine::route::ApiRoute;
     let since = Some(UnixMs(NOW_MS - 60_000));
-    let direct = Route { direct: true, direct_since: since, ready: vec!["cp2".to_owned()], suspect: Vec::new() };
-    let text = |route| read(&shown(&watched(), Some(&Status { route, ..outage() }), &[], Duration::ZERO));
+    let direct = ApiRoute { direct: true, direct_since: since, ready: vec!["cp2".to_owned()], suspect: Vec::new() };
+    let text = |route| read(&shown(&watched(), Some(&ClusterStatus { route, ..outage() }), &[], Duration::ZERO));
     let said = "Route directly to cp2, since 03:13:07Z, until the VIP has been well for 30s.";
     assert!(text(direct.clone()).contains(said));
-    assert!(text(Route { ready: Vec::new(), ..direct }).contains("past the VIP, but no API server is ready"));
-    assert!(!text(Route::default()).contains("Route "));
+    assert!(text(ApiRoute { ready: Vec::new(), ..direct }).contains("past the VIP, but no API server is ready"));
+    assert!(!text(ApiRoute::default()).contains("Route "));
 }
 
 #[test]
 fn what_is_being_done_is_what_nothing_holds() {
-    let doing = |holds: Vec<Hold>| {
+    let doing = |holds: Vec<Blocker>| {
         let mut status = outage();
         status.decisions.truncate(1);
-        status.decisions[0].judgement.holds = holds;
-        headline(watched().about(Mode::Act), Some(&status)).doing
+        status.decisions[0].check_results.blockers = holds;
+        headline(watched().about(OperatingMode::Act), Some(&status)).doing
     };
-    let hold = |check| Hold { check, reason: said("it is so"), lifts: Lift::Person };
+    let hold = |check| Blocker { check, reason: said("it is so"), unblock_condition: UnblockCondition::OperatorChange };
     assert_eq!(doing(vec![]), "about to run restart-kubelet (unproven) on cp1.");
     assert_eq!(
         doing(vec![hold("authority")]),
@@ -552,15 +587,15 @@ fn what_is_being_done_is_what_nothing_holds() {
 
 #[test]
 fn what_a_script_swaps_is_the_same_until_something_changes_and_carries_no_secret() {
-    let pause = defib_engine::pause::Pause {
+    let pause = defib_engine::pause::ClusterPause {
         kind: defib_engine::pause::PauseKind::Command,
-        holds: defib_engine::action::ActionClass::Harmless,
+        blocks_from: defib_engine::action::ActionClass::Harmless,
         by: "ann@ops".to_owned(),
         reason: "racks".to_owned(),
         since: UnixMs(NOW_MS),
         until: None,
     };
-    let status = Status { pauses: vec![pause], ..outage() };
+    let status = ClusterStatus { pauses: vec![pause], ..outage() };
     let stamp = stamp();
     let at = |seconds: i64| {
         scene((&watched(), Some(&status)), &rows(), Duration::ZERO, |scene| {

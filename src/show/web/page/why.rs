@@ -1,6 +1,6 @@
 //! Each incident as a tree of causes, and what is unknown. The common reason of many unknowns is shown once.
 
-use defib_engine::finding::Class;
+use defib_engine::finding::Severity;
 use maud::{Markup, html};
 
 use super::{Scene, absent, live_fold, words};
@@ -55,7 +55,7 @@ pub(super) fn advice(scene: &Scene<'_>) -> Markup {
 /// The findings that belong to no incident: the advice, or the others.
 fn alone(state: &State, advice: bool) -> Vec<Named> {
     let alone = |one: &&Open| !state.incidents.iter().any(|chain| chain.findings.contains(&one.key));
-    let such = state.findings.iter().filter(alone).filter(|one| (one.class == Class::Advice.name()) == advice);
+    let such = state.findings.iter().filter(alone).filter(|one| (one.class == Severity::Advice.name()) == advice);
     such.map(|one| one.key.clone()).collect()
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use defib_base::wall_clock;
-use defib_engine::time::Human;
+use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
 use super::Age;
@@ -38,7 +38,7 @@ pub(super) fn ago(unix_ms: i64, age: Age, live: bool) -> Markup {
 pub(super) fn length(length: Duration) -> String {
     match length.as_secs() {
         0 => "0s".to_owned(),
-        seconds => Human(Duration::from_secs(seconds)).to_string(),
+        seconds => HumanDuration(Duration::from_secs(seconds)).to_string(),
     }
 }
 

@@ -145,7 +145,7 @@ mod tests {
 
     use defib::clock::Clock;
     use defib::observe::Observer;
-    use defib_engine::observation::Seen;
+    use defib_engine::observation::ProbeOutcome;
 
     use super::*;
 
@@ -164,8 +164,8 @@ mod tests {
             for (target, _, kind) in observer.wishes() {
                 // Twice: over a fresh connection, and over the one that is held.
                 for _ in 0..2 {
-                    let seen = observer.probe(&target, kind).await.seen;
-                    if !matches!(seen, Seen::Healthy(_)) {
+                    let seen = observer.probe(&target, kind).await.outcome;
+                    if !matches!(seen, ProbeOutcome::Healthy(_)) {
                         ill.push((target.clone(), kind, seen));
                     }
                 }

@@ -153,7 +153,7 @@ impl Stage {
     /// A look in this minute: the names, how many more, and within how many minutes.
     async fn look(&self, minute: u64) -> Result<(String, u64, u64), Trouble> {
         let (now, until) = (self.began + Duration::from_secs(60 * minute), Instant::now() + Duration::from_secs(20));
-        let Workloads { named, more, within } = self.inventory.look(now, until).await?;
+        let NewWorkloads { names: named, more, within } = self.inventory.look(now, until).await?;
         Ok((named.join(", "), more, within.as_secs() / 60))
     }
 }
@@ -240,6 +240,9 @@ async fn an_encrypted_node_is_unreadable_and_not_absent() {
     stage.store().put("minions/w1");
     stage.store().value = Some(b"k8s:enc:aescbc:v1:key1:".to_vec());
     let answer = member.node("w1", WITHIN).await;
-    assert!(matches!(&answer, Err(Trouble::Unknown(Why::Unreadable(why))) if why.contains("encrypted")), "{answer:?}");
+    assert!(
+        matches!(&answer, Err(Trouble::Unknown(UnknownCause::Unreadable(why))) if why.contains("encrypted")),
+        "{answer:?}"
+    );
     assert_eq!(member.node("w2", WITHIN).await, Ok(None));
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_engine::observation::{Failure, Stage, Why};
+use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::ext::ReasonPhrase;
@@ -57,7 +57,7 @@ pub(super) async fn ask(
     until: AwakeInstant,
 ) -> Result<Answer, Trouble> {
     let answered = timeout_at(until, exchange(stream, request, read)).await;
-    answered.unwrap_or(Err(Failure::Timeout(Stage::Response).into()))
+    answered.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))
 }
 
 async fn read(response: Response<Incoming>) -> Result<Answer, Trouble> {
@@ -76,7 +76,7 @@ async fn read(response: Response<Incoming>) -> Result<Answer, Trouble> {
         }
         if body.len() > bytes_max {
             if status.is_success() {
-                return Err(Failure::TooLarge.into());
+                return Err(ProbeFailure::TooLarge.into());
             }
             break;
         }
@@ -103,13 +103,13 @@ impl Answer {
     /// The requested data.
     ///
     /// # Errors
-    /// [`Trouble`]: the refusal. 401 and 403 are [`Why::Unauthorized`].
+    /// [`Trouble`]: the refusal. 401 and 403 are [`UnknownCause::Unauthorized`].
     pub(super) fn data<T: DeserializeOwned>(&self) -> Result<T, Trouble> {
         if !self.is_well() {
             return Err(self.refusal());
         }
         let read = serde_json::from_slice(&self.body);
-        let read = read.map_err(|error| Failure::Garbage(detail(&format!("not what Proxmox answers: {error}"))));
+        let read = read.map_err(|error| ProbeFailure::Malformed(detail(&format!("not what Proxmox answers: {error}"))));
         Ok(read.map(|Envelope { data }| data)?)
     }
 
@@ -117,8 +117,8 @@ impl Answer {
     pub(super) fn refusal(&self) -> Trouble {
         let text = self.text();
         match self.status {
-            code @ (401 | 403) => Trouble::Unknown(Why::Unauthorized(format!("status {code}: {text}"))),
-            code => Failure::Status { code, detail: text }.into(),
+            code @ (401 | 403) => Trouble::Unknown(UnknownCause::Unauthorized(format!("status {code}: {text}"))),
+            code => ProbeFailure::Status { code, detail: text }.into(),
         }
     }
 

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use defib_base::awake_time::AwakeInstant;
 use defib_config as config;
-use defib_engine::observation::{Failure, Why};
+use defib_engine::observation::{ProbeFailure, UnknownCause};
 use serde::de::DeserializeOwned;
 
 pub use self::credential::{TokenError, accepting, authorization};
@@ -247,7 +247,7 @@ impl Proxmox {
             let by = share(until, turns.len() - turn);
             let answer = match endpoint.get(access, path, by).await {
                 // Proxmox renews its worker processes now and then, and closes their connections.
-                Err(Trouble::Failed(Failure::Reset)) => endpoint.get(access, path, by).await,
+                Err(Trouble::Failed(ProbeFailure::Reset)) => endpoint.get(access, path, by).await,
                 answer => answer,
             };
             match answer {
@@ -287,7 +287,7 @@ struct Silence(Option<Trouble>);
 
 impl Silence {
     fn hears(&mut self, trouble: Trouble) {
-        if !matches!(self.0, Some(Trouble::Failed(Failure::Status { .. }))) {
+        if !matches!(self.0, Some(Trouble::Failed(ProbeFailure::Status { .. }))) {
             self.0 = Some(trouble);
         }
     }
@@ -295,14 +295,16 @@ impl Silence {
 
 impl From<Silence> for Trouble {
     fn from(silence: Silence) -> Trouble {
-        silence.0.unwrap_or_else(|| Trouble::Unknown(Why::OwnSide("no endpoint of Proxmox is configured".to_owned())))
+        silence.0.unwrap_or_else(|| {
+            Trouble::Unknown(UnknownCause::LocalError("no endpoint of Proxmox is configured".to_owned()))
+        })
     }
 }
 
 /// None if Proxmox reports that the host has no such virtual machine.
 fn there<T>(answer: Result<T, Trouble>) -> Result<Option<T>, Trouble> {
     match answer {
-        Err(Trouble::Failed(Failure::Status { code: 500, detail }))
+        Err(Trouble::Failed(ProbeFailure::Status { code: 500, detail }))
             if detail.starts_with("Configuration file '") && detail.ends_with("does not exist") =>
         {
             Ok(None)

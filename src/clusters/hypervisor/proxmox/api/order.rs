@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use defib_base::awake_time;
-use defib_engine::observation::{Failure, Stage};
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use hyper::Method;
 use tokio::time::Instant;
 
@@ -159,7 +159,7 @@ impl Proxmox {
             };
             // While defib itself stands still, its deadlines get longer. The permission does not.
             if Instant::now() > send_before {
-                return Err(OrderError::NotSent(Failure::Timeout(Stage::Handshake).into()));
+                return Err(OrderError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
             }
             // If no answer comes, the rest of the time is for finding out what happened.
             match ask(stream, request, share(until, 2)).await {

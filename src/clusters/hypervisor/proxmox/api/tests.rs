@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use defib_config::{Token, Trust};
-use defib_engine::observation::Stage;
+use defib_engine::observation::TimeoutStage;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -262,7 +262,7 @@ async fn every_refusal_is_told_in_its_own_words_and_no_other_endpoint_is_asked()
             let (pve, other) = (Pve::new(move |_| Some(answer.clone())).await, Pve::new(|_| None).await);
             let trouble = Proxmox::new(&pve.and(&other)).version(soon()).await.unwrap_err();
             assert!(trouble.to_string().contains(expected), "{name}: {trouble}");
-            let unknown = matches!(trouble, Trouble::Unknown(Why::Unauthorized(_)));
+            let unknown = matches!(trouble, Trouble::Unknown(UnknownCause::Unauthorized(_)));
             assert_eq!(unknown, name.contains("_401_") || name.contains("_403"), "{name}: {trouble:?}");
             assert_eq!((pve.asked().len(), other.asked().is_empty()), (1, !name.contains("_595_")), "{name}");
         });
@@ -408,25 +408,25 @@ async fn a_hostile_server_costs_a_deadline_and_bounded_bytes() {
         (trouble, pve.asked().len())
     };
     let (closed, asked) = failure(|| None).await;
-    assert_eq!((closed, asked), (Trouble::Failed(Failure::Reset), 2), "asked again over a fresh connection, once");
+    assert_eq!((closed, asked), (Trouble::Failed(ProbeFailure::Reset), 2), "asked again over a fresh connection, once");
     let (large, _) = failure(|| Some(well(&format!("[\"{}\"]", "x".repeat(16 * 1024 * 1024))))).await;
-    assert_eq!(large, Trouble::Failed(Failure::TooLarge));
+    assert_eq!(large, Trouble::Failed(ProbeFailure::TooLarge));
     let (empty, _) = failure(|| Some(well(&format!("[{}{{}}]", "{},".repeat(100_000))))).await;
     assert!(empty.to_string().contains("more than 32768 rows"), "{empty}");
     for garbage in [|| Some("SSH-2.0-OpenSSH_9.2\r\n\r\n".to_owned()), || Some(well("7")), || Some(well("[{]"))] {
         let (trouble, _) = failure(garbage).await;
-        assert!(matches!(trouble, Trouble::Failed(Failure::Garbage(_))), "{trouble:?}");
+        assert!(matches!(trouble, Trouble::Failed(ProbeFailure::Malformed(_))), "{trouble:?}");
     }
 
     let hangs = Pve::new(|_| Some(String::new())).await;
     let trouble = hangs.client().version(AwakeInstant::now() + SHORT).await.unwrap_err();
-    assert_eq!(trouble, Trouble::Failed(Failure::Timeout(Stage::Response)));
+    assert_eq!(trouble, Trouble::Failed(ProbeFailure::Timeout(TimeoutStage::Response)));
     // It takes connections, and does not answer.
     let silent = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
     let pve = Pve::new(|_| None).await;
     let config = config::Proxmox { endpoints: vec![at(silent.local_addr().unwrap())], ..pve.config() };
     let trouble = Proxmox::new(&config).version(AwakeInstant::now() + SHORT).await.unwrap_err();
-    assert_eq!(trouble, Trouble::Failed(Failure::Timeout(Stage::Handshake)));
+    assert_eq!(trouble, Trouble::Failed(ProbeFailure::Timeout(TimeoutStage::Handshake)));
 }
 
 #[tokio::test]
@@ -460,7 +460,7 @@ async fn only_a_certificate_that_is_trusted_is_told_the_token() {
     let impostor = Pve::showing(LOOPBACK, &(pair.0, other_key), stranger, |_| Some(well("{}"))).await;
     let trust = config::Proxmox { trust: listed, ..impostor.config() };
     let trouble = Proxmox::new(&trust).version(soon()).await.unwrap_err();
-    assert!(matches!(trouble, Trouble::Failed(Failure::Tls { .. })), "{trouble:?}");
+    assert!(matches!(trouble, Trouble::Failed(ProbeFailure::Tls { .. })), "{trouble:?}");
     assert_eq!(impostor.asked(), [""; 0]);
 }
 
@@ -527,7 +527,7 @@ async fn a_name_that_is_not_found_is_our_own_side() {
     let pve = Pve::new(|_| None).await;
     let endpoints = vec![config::Endpoint { host: "no-such-host.invalid".to_owned(), port: 8_006 }];
     let trouble = Proxmox::new(&config::Proxmox { endpoints, ..pve.config() }).version(soon()).await.unwrap_err();
-    let Trouble::Unknown(Why::OwnSide(why)) = trouble else { panic!("{trouble:?}") };
+    let Trouble::Unknown(UnknownCause::LocalError(why)) = trouble else { panic!("{trouble:?}") };
     assert!(why.contains("no-such-host.invalid is not found"), "{why}");
 }
 

@@ -33,26 +33,29 @@ fn report(text: &str) -> OomReport {
     read(&[text]).remove(0).report.unwrap()
 }
 
-fn named(users: &[MemoryUser]) -> Vec<(&str, u64, i64)> {
+fn named(users: &[MemoryConsumer]) -> Vec<(&str, u64, i64)> {
     users.iter().map(|user| (user.name.as_str(), user.bytes / MIB, user.score_adj)).collect()
 }
 
 #[test]
 fn a_table_names_who_used_the_machine_and_whom_the_kernel_kills_first() {
     let machine = report(MACHINE);
-    assert_eq!((machine.ran_out, machine.limit_bytes), (RanOut::Machine, Some((2_097_022 - 67_366) * 4_096)));
-    assert_eq!(named(&machine.users), [("stress-ng-vm", 7_793, 1_000), ("stress-ng", 16, -1_000), ("sh", 0, 0)]);
-    assert_eq!(named(&machine.first), [("stress-ng-vm", 7_793, 1_000), ("sh", 0, 0)]);
+    assert_eq!((machine.scope, machine.limit_bytes), (OomScope::Machine, Some((2_097_022 - 67_366) * 4_096)));
+    assert_eq!(
+        named(&machine.top_consumers),
+        [("stress-ng-vm", 7_793, 1_000), ("stress-ng", 16, -1_000), ("sh", 0, 0)]
+    );
+    assert_eq!(named(&machine.kill_order), [("stress-ng-vm", 7_793, 1_000), ("sh", 0, 0)]);
     assert_eq!(machine.used_bytes, (32 + 4_224 + 84 + 1_995_157) * 4_096);
     // The kernel killed the smallest process, because the largest is protected.
     let talos = report(TALOS);
-    assert_eq!(named(&talos.users)[0], ("etcd", 1_712, -998));
-    assert_eq!(named(&talos.first), [("udevd", 0, 0), ("etcd", 1_712, -998), ("containerd-shim", 2, -499)]);
+    assert_eq!(named(&talos.top_consumers)[0], ("etcd", 1_712, -998));
+    assert_eq!(named(&talos.kill_order), [("udevd", 0, 0), ("etcd", 1_712, -998), ("containerd-shim", 2, -499)]);
 }
 
 #[test]
 fn the_kill_of_a_real_api_server_becomes_advice_with_its_figures() {
-    let said = defib_engine::diagnosis::memory::advice("cp1", &read(&[LAB])[0], 768 * MIB);
+    let said = defib_engine::diagnosis::memory::format_advice("cp1", &read(&[LAB])[0], 768 * MIB);
     let users = "API server 487, etcd 72, kubelet 31, controller manager 20, others 24";
     assert_eq!(said, format!("Give cp1 more memory, 768 MiB → 1280 MiB: {users}"));
 }
@@ -60,7 +63,7 @@ fn the_kill_of_a_real_api_server_becomes_advice_with_its_figures() {
 #[test]
 fn the_size_of_a_page_comes_from_the_victim() {
     let resident = LARGE_PAGES.replace("571        0        0", "571      160      160");
-    assert_eq!(named(&report(&resident).users), [("test_zswap", 10, 0)]);
+    assert_eq!(named(&report(&resident).top_consumers), [("test_zswap", 10, 0)]);
 }
 
 #[test]
@@ -69,11 +72,11 @@ fn the_limit_of_a_pod_is_not_that_of_all_pods() {
         let text = format!("memory: usage 51200kB, limit 51200kB, failcnt 125\n{LARGE_PAGES}");
         let report = report(&text.replace("oom_memcg=/no_zswap_test", &format!("oom_memcg={cgroup}")));
         assert_eq!(report.limit_bytes, Some(50 * MIB));
-        report.ran_out
+        report.scope
     };
     let pods = ["/kubepods/burstable/pod3902af1e/ed9dcd83", "/kubepods.slice/kubepods-podf9411888_a753.slice"];
-    assert_eq!(pods.map(of), [RanOut::Pod; 2]);
-    assert_eq!(["/kubepods", "/kubepods.slice", "/podruntime/etcd"].map(of), [RanOut::Cgroup; 3]);
+    assert_eq!(pods.map(of), [OomScope::Pod; 2]);
+    assert_eq!(["/kubepods", "/kubepods.slice", "/podruntime/etcd"].map(of), [OomScope::Cgroup; 3]);
 }
 
 #[test]
@@ -90,9 +93,9 @@ fn a_long_table_is_bounded_and_a_broken_one_does_no_harm() {
     let (table, end) = TALOS.split_once("oom-kill:").unwrap();
     let rows: String = (2_000..12_000).map(|pid| format!("[{pid}] 0 {pid} 9 1 0 0 0 7 up {pid}\n")).collect();
     let long = report(&format!("{table}{rows}oom-kill:{end}"));
-    assert_eq!((long.users.len(), long.users[0].name.as_str()), (USERS_MAX, "etcd"));
+    assert_eq!((long.top_consumers.len(), long.top_consumers[0].name.as_str()), (USERS_MAX, "etcd"));
     assert_eq!(
-        (long.used_bytes, long.users[5].name.get(..5)),
+        (long.used_bytes, long.top_consumers[5].name.get(..5)),
         (report(TALOS).used_bytes + 10_000 * 4_096, Some("7 up "))
     );
     for absurd in ["9223372036854775807", "-1", "0", "é"] {

@@ -1,14 +1,14 @@
 //! What comes first on a page: the cause and the steps, the outlook of a quiet day, the recommended action.
 
 use defib_engine::action::ActionClass;
-use defib_engine::command::{Plan, Preview};
-use defib_engine::status::Figures;
+use defib_engine::command::{RecoveryPlan, RecoveryPreview};
+use defib_engine::status::NodeMetrics;
 
 use super::super::super::archive::DAY_MS;
 use super::*;
 use crate::api::{Brief, Postmortem, Statement};
 
-const AGE: Age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: Tick(0), model: false };
+const AGE: Age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: false };
 
 fn with_headline(change: impl FnOnce(&mut Headline)) -> String {
     scene((&watched(), Some(&outage())), &[], Duration::ZERO, |scene| {
@@ -70,7 +70,7 @@ fn the_way_to_recovery_stands_above_the_steps_and_the_grid_marks_the_cause() {
 #[test]
 fn a_young_or_a_short_outage_is_no_sliver() {
     let row = |ago_s: i64, etcd| RecordRow::read(1, NOW_MS - ago_s * 1_000, "prod", "layers", json!({"etcd": etcd}));
-    let width = |status: &Status, rows: &[RecordRow], window| {
+    let width = |status: &ClusterStatus, rows: &[RecordRow], window| {
         let shown = |scene: Scene<'_>| strips::section(&Scene { window, live: true, ..scene }).into_string();
         let strips = scene((&watched(), Some(status)), rows, Duration::ZERO, shown);
         let bar = strips.split_once("<rect class=\"outage\"").expect(&strips).1;
@@ -101,7 +101,7 @@ fn a_report_begins_with_what_people_ask_and_folds_the_rest() {
         timeline: vec![said("An event."); 40],
         ..report("A detail.")
     };
-    let page = incident((&watched(), Mode::Observe), (&[], AGE), &report, &[]);
+    let page = incident((&watched(), OperatingMode::Observe), (&[], AGE), &report, &[]);
     let open = read(page.split("<details").next().unwrap());
     let first = "CauseA disk: it is full.What happenedOutage of 6 minutes.Who was affectedPods go on.\
                  How it endeddefib ran x.What is left to doA detail.Timeline";
@@ -130,13 +130,15 @@ fn every_section_that_a_script_gets_has_its_place_on_the_page() {
 
 #[test]
 fn a_quiet_day_shows_the_uptime_the_last_outage_and_the_next_certificate() {
-    let until =
-        |days: i64| Figures { certificate_not_after: Some(UnixMs(NOW_MS + days * DAY_MS)), ..Figures::default() };
+    let until = |days: i64| NodeMetrics {
+        certificate_not_after: Some(UnixMs(NOW_MS + days * DAY_MS)),
+        ..NodeMetrics::default()
+    };
     let figures = [("cp1".to_owned(), until(300)), ("cp2".to_owned(), until(41))].into();
     let day =
         Day { cluster: "prod".to_owned(), day: NOW_MS / DAY_MS - 3, watched_minutes: 1440.0, outage_minutes: 6.2 };
     let quiet = Quiet { days: vec![day], last_outage: Some(report("").into()) };
-    let status = Status { figures, ..healthy() };
+    let status = ClusterStatus { node_metrics: figures, ..healthy() };
     let page = scene((&watched(), Some(&status)), &[], Duration::ZERO, |scene| {
         cluster(&Scene { quiet: Some(&quiet), ..scene })
     });
@@ -155,33 +157,33 @@ fn a_quiet_day_shows_the_uptime_the_last_outage_and_the_next_certificate() {
 
 #[test]
 fn the_list_of_clusters_has_the_cause_and_the_duration() {
-    let text = read(&overview(&[tab(&watched(), Mode::Observe, Some(&outage()))], &Days::new(), AGE));
+    let text = read(&overview(&[tab(&watched(), OperatingMode::Observe, Some(&outage()))], &Days::new(), AGE));
     assert!(text.contains("Cause: cp3 ") && text.contains("for 2m40s"), "{text}");
 }
 
 #[test]
 fn no_sentence_of_a_report_is_ever_markup() {
-    let page = incident((&watched(), Mode::Observe), (&[], AGE), &report("<img src=x>: `a \"><img>`."), &[]);
+    let page = incident((&watched(), OperatingMode::Observe), (&[], AGE), &report("<img src=x>: `a \"><img>`."), &[]);
     assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 11, "{page}");
     assert!(read(&page).contains("6m12s of outage") && !page.contains("does not know"), "{page}");
 }
 
 #[test]
 fn the_card_on_top_is_a_repair_and_says_whether_it_can_be_undone() {
-    let plan = |playbook: &str, node: &str, step: &str, class| Plan {
+    let plan = |playbook: &str, node: &str, step: &str, class| RecoveryPlan {
         playbook: playbook.to_owned(),
         node: node.to_owned(),
-        called_for: Some(key("host-starved", Some(node))),
+        trigger: Some(key("host-starved", Some(node))),
         steps: vec![format!("collect-evidence on {node}"), format!("{step} on {node}")],
         class,
-        proof: Proof::Unproven,
-        judgement: Judgement::default(),
+        proof: PlaybookProof::Unproven,
+        check_results: CheckResults::default(),
         limits: String::new(),
         verify: String::new(),
         fingerprint: String::new(),
     };
-    let top = |plans: &[Plan]| {
-        let preview = Preview { cluster: "prod".to_owned(), plans: plans.to_vec() };
+    let top = |plans: &[RecoveryPlan]| {
+        let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: plans.to_vec() };
         let wanted = (Ok(&preview), Wish::default());
         let page = review((&watched(), &Settled::default()), (&[], AGE), Some(&outage()), wanted, Some(&stamp()));
         read(page.split("class=\"folds\"").next().unwrap())

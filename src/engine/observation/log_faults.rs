@@ -1,22 +1,22 @@
 //! Faults in a machine's own logs that no restart repairs: why a kubelet does not run the API server's pod, which disk
-//! fails, and which process or processor hangs.
+//! fails, and which process or CPU hangs.
 
 use std::time::Duration;
 
 /// Why a kubelet does not run the API server's pod, by its own log or that of its container runtime.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PodTrouble {
+pub struct PodStartFailure {
     /// What fails, or what is still under way.
-    pub what: Hindrance,
+    pub kind: PodStartProblem,
     /// The log message, bounded by the probe.
-    pub said: String,
+    pub message: String,
     /// How long before the observation's `sent` it was last logged.
-    pub ago: Duration,
+    pub age: Duration,
 }
 
 /// Why a kubelet does not run a pod yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hindrance {
+pub enum PodStartProblem {
     /// The kubelet cannot get an image of the pod.
     Image,
     /// An image of the pod is being pulled.
@@ -31,17 +31,17 @@ pub enum Hindrance {
     Admission,
 }
 
-impl Hindrance {
-    /// The reason in words that follow `the kubelet of cp1`.
+impl PodStartProblem {
+    /// Returns a phrase that follows `the kubelet of cp1`.
     #[must_use]
-    pub fn words(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
-            Hindrance::Image => "cannot get the image of its API server",
-            Hindrance::Pulling => "is pulling the image of its API server",
-            Hindrance::Sandbox => "cannot make the sandbox of its API server's pod",
-            Hindrance::Creation => "cannot create its API server's container",
-            Hindrance::Start => "cannot start its API server's container",
-            Hindrance::Admission => "does not admit its API server's pod",
+            PodStartProblem::Image => "cannot get the image of its API server",
+            PodStartProblem::Pulling => "is pulling the image of its API server",
+            PodStartProblem::Sandbox => "cannot make the sandbox of its API server's pod",
+            PodStartProblem::Creation => "cannot create its API server's container",
+            PodStartProblem::Start => "cannot start its API server's container",
+            PodStartProblem::Admission => "does not admit its API server's pod",
         }
     }
 
@@ -49,10 +49,12 @@ impl Hindrance {
     /// every attempt, so at least every 5 minutes. It logs only once that it does not admit a pod. Its runtime logs
     /// only once that a pull begins.
     #[must_use]
-    pub fn stands_for(self) -> Duration {
+    pub fn validity(self) -> Duration {
         match self {
-            Hindrance::Image | Hindrance::Sandbox | Hindrance::Creation | Hindrance::Start => Duration::from_secs(660),
-            Hindrance::Pulling | Hindrance::Admission => Duration::from_secs(3_600),
+            PodStartProblem::Image | PodStartProblem::Sandbox | PodStartProblem::Creation | PodStartProblem::Start => {
+                Duration::from_secs(660)
+            }
+            PodStartProblem::Pulling | PodStartProblem::Admission => Duration::from_secs(3_600),
         }
     }
 }
@@ -65,47 +67,48 @@ pub struct DiskError {
     /// The newest line about it, as the kernel wrote it; bounded by the probe.
     pub line: String,
     /// How long before the observation's `sent` it was written, by the machine's clock.
-    pub ago: Duration,
+    pub age: Duration,
     /// The error stays until somebody repairs it: the filesystem was shut down, or the kernel gave up the disk.
-    pub lasts: bool,
+    pub persistent: bool,
 }
 
 /// A hang that the kernel's own watchdogs reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stall {
+pub struct KernelStall {
     /// What hung.
-    pub what: Stalled,
+    pub kind: StallKind,
     /// The newest line about it, as the kernel wrote it; bounded by the probe.
     pub line: String,
     /// How long before the observation's `sent` it was written, by the machine's clock.
-    pub ago: Duration,
+    pub age: Duration,
 }
 
-impl Stall {
+impl KernelStall {
     /// How long it had lasted when the kernel wrote the line, if the line says so: `stuck for 22s!`, `blocked for more
     /// than 122 seconds`.
     #[must_use]
-    pub fn lasted(&self) -> Duration {
-        let behind = ["stuck for ", "blocked for more than "].iter().find_map(|words| self.line.split_once(words));
-        let seconds = behind.and_then(|(_, rest)| rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok());
+    pub fn duration(&self) -> Duration {
+        let split = ["stuck for ", "blocked for more than "].iter().find_map(|marker| self.line.split_once(marker));
+        let seconds =
+            split.and_then(|(_, rest)| rest.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok());
         // A driver notices a card that hangs after seconds, and writes its line when it has reset the card.
-        let usual = if self.what == Stalled::NetworkCard { 20 } else { 0 };
-        Duration::from_secs(seconds.map_or(usual, |seconds: u32| seconds.into()))
+        let default_secs = if self.kind == StallKind::NetworkCard { 20 } else { 0 };
+        Duration::from_secs(seconds.map_or(default_secs, |seconds: u32| seconds.into()))
     }
 }
 
 /// What can hang on a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stalled {
+pub enum StallKind {
     /// A process that waits for a disk or a lock.
     Task,
-    /// A processor that runs only one task, or does not respond.
-    Processor,
+    /// A CPU that runs only one task, or does not respond.
+    Cpu,
     /// The kernel's clock source.
     ClockSource,
     /// A network card, or its queue.
     NetworkCard,
-    /// The kernel's table of connections, which is full.
+    /// The kernel's conntrack table, which is full.
     Conntrack,
     /// A controller of Talos that writes the static pods.
     StaticPods,

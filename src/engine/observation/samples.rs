@@ -1,4 +1,4 @@
-//! The figures that a target reports: etcd's metrics, a machine's counters, and defib's own certificates.
+//! Samples that targets report: etcd's metrics, a machine's counters, and defib's own certificates.
 //!
 //! Every type here is one sample. What needs two samples (a rate, a quantile over a window) is in `window` and
 //! `quantile`.
@@ -16,14 +16,13 @@ pub struct EtcdMembers {
     pub cluster_id: u64,
     /// The members, in the order of the answer. Bounded by the probe.
     pub members: Vec<EtcdMember>,
-    /// The address at which defib asked. `None` in recordings of older versions.
-    pub asked_at: Option<String>,
+    /// The address that defib probed. `None` in recordings of older versions.
+    pub probed_address: Option<String>,
 }
 
 /// One member of an etcd cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EtcdMember {
-    /// Its ID.
     pub id: u64,
     /// Its name; empty for a member that was added and never started.
     pub name: String,
@@ -35,14 +34,14 @@ pub struct EtcdMember {
     pub client_urls: Vec<String>,
 }
 
-/// One scrape of a member's metrics. Counters are cumulative since the process began. A missing figure is `None`, or a
-/// histogram without buckets.
+/// One scrape of a member's metrics. Counters are cumulative since the process started. A missing metric is `None`, or
+/// a histogram without buckets.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EtcdMetrics {
     /// `etcd_disk_wal_fsync_duration_seconds`.
-    pub fsync: Histogram,
+    pub fsync: HistogramSample,
     /// `etcd_disk_backend_commit_duration_seconds`.
-    pub commit: Histogram,
+    pub commit: HistogramSample,
     /// `etcd_server_has_leader`.
     pub has_leader: Option<bool>,
     /// `etcd_server_is_leader`.
@@ -60,7 +59,7 @@ pub struct EtcdMetrics {
     /// `etcd_server_slow_apply_total`.
     pub slow_apply: Option<f64>,
     /// `etcd_network_peer_round_trip_time_seconds`, summed over its peers.
-    pub peer_round_trip: Histogram,
+    pub peer_round_trip: HistogramSample,
     /// `etcd_server_quota_backend_bytes`.
     pub quota_bytes: Option<f64>,
     /// `etcd_mvcc_db_total_size_in_bytes`.
@@ -75,7 +74,7 @@ pub struct EtcdMetrics {
 
 /// A Prometheus histogram at one time.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Histogram {
+pub struct HistogramSample {
     /// Each bucket's upper bound in seconds, in rising order, `+inf` last; and how many observations are at or below it
     /// since the process began.
     pub buckets: Vec<(f64, f64)>,
@@ -85,7 +84,7 @@ pub struct Histogram {
     pub count: f64,
 }
 
-/// One sample of a machine's own figures.
+/// One sample of a machine's own metrics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TalosMachine {
     /// Its total memory.
@@ -94,7 +93,7 @@ pub struct TalosMachine {
     pub memory_available_bytes: u64,
     /// When its kernel started, in seconds since 1970 by the machine's own clock.
     pub boot_time_s: u64,
-    /// How its processors spent their time since then.
+    /// How its CPUs spent their time since then.
     pub cpu: CpuTimes,
     /// The load over one minute.
     pub load1: f64,
@@ -107,18 +106,18 @@ pub struct TalosMachine {
     /// Processes that wait for a disk.
     pub processes_blocked: u64,
     /// Its disks; bounded by the probe.
-    pub disks: Vec<Disk>,
+    pub disks: Vec<DiskStats>,
     /// The filesystems on its own disks. Bounded by the probe; empty if Talos did not report them.
-    pub filesystems: Vec<Filesystem>,
+    pub filesystems: Vec<FilesystemUsage>,
     /// Whether Talos feeds a hardware watchdog; `None`: Talos did not report it.
     pub watchdog: Option<bool>,
-    /// Its clock minus defib's clock; `None`: it was not asked.
+    /// Its clock minus defib's clock; `None` if the time was not queried.
     pub clock_offset_ms: Option<i64>,
     /// The offset may be wrong by this much: half the round trip.
     pub clock_uncertainty_ms: u64,
 }
 
-/// How all processors spent their time, in seconds since the kernel started.
+/// How all CPUs spent their time, in seconds since the kernel started.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct CpuTimes {
     /// In normal processes.
@@ -135,7 +134,7 @@ pub struct CpuTimes {
     pub irq_s: f64,
     /// In deferred interrupts.
     pub softirq_s: f64,
-    /// Ready to run, while the hypervisor gave the processor to others.
+    /// Ready to run, while the hypervisor gave the CPU to others.
     pub steal_s: f64,
 }
 
@@ -156,7 +155,7 @@ impl CpuTimes {
 
 /// One disk's counters since the kernel started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Disk {
+pub struct DiskStats {
     /// Its name, such as `sda`.
     pub name: String,
     /// Completed writes.
@@ -171,7 +170,7 @@ pub struct Disk {
 
 /// One filesystem on a machine's own disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filesystem {
+pub struct FilesystemUsage {
     /// Where it is mounted, such as `/var`.
     pub mounted_on: String,
     /// Its size.
@@ -182,9 +181,9 @@ pub struct Filesystem {
 
 /// One of defib's own certificates for a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Credential {
+pub struct CredentialInfo {
     /// What it is for: `kubernetes`, `etcd` or `talos`.
-    pub what: String,
+    pub purpose: String,
     /// Until when it is valid; `None`: it cannot be read.
     pub not_after: Option<UnixMs>,
     /// Why it cannot be used; `None`: it can.
@@ -192,54 +191,55 @@ pub struct Credential {
     /// The organizations in its certificate: for Talos the roles, for Kubernetes the groups.
     pub groups: Vec<String>,
     /// Its file names the cluster's VIP as the server address.
-    pub names_vip: bool,
+    pub uses_vip: bool,
     /// The port at which defib uses it. `None` in recordings of older versions; the same applies to all fields below.
     pub port: Option<u16>,
     /// The file with its certificate.
     pub certificate_file: Option<String>,
     /// The file with the CA certificates of the servers at which defib uses it.
-    pub authority_file: Option<String>,
+    pub ca_file: Option<String>,
     /// Until when the last of these CA certificates is valid.
-    pub authority_not_after: Option<UnixMs>,
-    /// How long defib's certificate is valid in all.
+    pub ca_not_after: Option<UnixMs>,
+    /// The total validity period of defib's certificate.
     pub lifetime: Option<Duration>,
 }
 
 /// The scheduled snapshots of one cluster's etcd on the disk of defib's host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Snapshots {
+pub struct SnapshotStatus {
     /// The interval between two snapshots.
-    pub every: Duration,
+    pub interval: Duration,
     /// The newest complete snapshot; `None`: there is none.
-    pub newest: Option<Snapshot>,
+    pub newest: Option<SnapshotInfo>,
     /// Why the last attempt failed; `None`: it did not fail.
-    pub failed: Option<String>,
+    pub last_error: Option<String>,
 }
 
-/// What defib keeps ready for a cluster's outage: the API fallback, its kubeconfig, the receivers, `metrics-listen`.
+/// The health of what defib keeps ready for an outage: the API fallback, its kubeconfig, the receivers,
+/// `metrics-listen`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SafetyNets {
+pub struct SubsystemHealth {
     /// For each one that does not work: a sentence with its key in the configuration, and the cause.
-    pub broken: Vec<String>,
+    pub problems: Vec<String>,
 }
 
 /// One stored snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Snapshot {
+pub struct SnapshotInfo {
     /// When it was taken, by the clock of defib's host.
-    pub at: UnixMs,
+    pub taken_at: UnixMs,
     /// The size of its file.
     pub bytes: u64,
 }
 
 /// The log lines that machines send to defib (Talos's `machine.logging` and `KmsgLogConfig`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Logs {
-    /// How long defib had been listening when this was asked.
+pub struct ShippedLogs {
+    /// How long defib had been listening at the time of the probe.
     pub listening_for: Duration,
-    /// How long ago the last line came from each node when this was asked. A node that never sent a line is absent.
-    pub silent_for: BTreeMap<NodeName, Duration>,
-    /// What the kernel's lines of the last hour say, of each node where they say anything. Anybody can send such a
-    /// line: only `View::by_hearsay` reads this.
+    /// The age of each node's last line at the time of the probe. A node that never sent a line is absent.
+    pub last_line_age: BTreeMap<NodeName, Duration>,
+    /// The events in each node's kernel lines of the last hour, if any. Anybody can send such a line, so only
+    /// `ClusterView::with_unverified_log` reads this.
     pub kernel: BTreeMap<NodeName, KernelLog>,
 }

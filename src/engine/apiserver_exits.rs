@@ -1,0 +1,116 @@
+//! The cause of each API server's last exit, according to its own log.
+//!
+//! A log is readable only while the runtime keeps the dead container, so defib remembers the cause until the API server
+//! is ready, its pod is replaced, or an hour has passed. Bounded to one entry per node. `check` draws the conclusions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::observation::{
+    ApiserverStatus, ContainerExit, KubeletLog, NodeName, Observation, ProbeData, ProbeOutcome, ProbeTarget,
+};
+use crate::time::MonotonicTime;
+
+/// A kubelet retries at least every 5 minutes, and each attempt writes a new log.
+const RETENTION: Duration = Duration::from_secs(3_600);
+
+/// Two readings of one log differ by less than this. Two distinct exits are further apart.
+const MIN_EXIT_GAP: Duration = Duration::from_secs(8);
+
+/// Per node: the last exit, when it was read, and whether the previous exit had the same message.
+#[derive(Clone, Debug, Default)]
+pub struct ApiserverExits(BTreeMap<NodeName, (ContainerExit, MonotonicTime, bool)>);
+
+impl ApiserverExits {
+    /// Updates the exits from one observation.
+    pub fn record(&mut self, observation: &Observation) {
+        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(facts)) = (&observation.target, &observation.outcome)
+        else {
+            return;
+        };
+        match facts {
+            ProbeData::TalosKubeletLog(KubeletLog { last_exit: Some(exit), .. }) => {
+                let same_exit = self
+                    .0
+                    .get(node)
+                    .filter(|(previous, ..)| previous.log_line == exit.log_line && !exit.log_line.is_empty());
+                let repeats = same_exit.is_some_and(|(previous, read_at, repeats)| {
+                    *repeats || previous.age + observation.finished_at.since(*read_at) > exit.age + MIN_EXIT_GAP
+                });
+                // Uses the response time, not the request time: a one-shot check sends all probes at once, so the pod
+                // may first be seen in between.
+                self.0.insert(node.clone(), (exit.clone(), observation.finished_at, repeats));
+            }
+            ProbeData::Apiserver(ApiserverStatus { ready: true, .. }) => drop(self.0.remove(node)),
+            _ => {}
+        }
+    }
+
+    /// Whether a node's API server exited twice in a row with the same message.
+    pub(crate) fn is_repeated(&self, node: &NodeName) -> bool {
+        self.0.get(node).is_some_and(|(.., repeats)| *repeats)
+    }
+
+    /// Returns a node's last API server exit and its age. `pod_since` is when the current pod first appeared.
+    #[must_use]
+    pub fn last_exit(
+        &self,
+        node: &NodeName,
+        pod_since: Option<MonotonicTime>,
+        now: MonotonicTime,
+    ) -> Option<(&ContainerExit, Duration)> {
+        let (exit, read_at, _) = self.0.get(node)?;
+        // A new manifest may have fixed it.
+        if pod_since.is_some_and(|since| *read_at < since) {
+            return None;
+        }
+        let age = exit.age + now.since(*read_at);
+        (age <= RETENTION).then_some((exit, age))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observation::{ExitCause, ProbeKind, ProbePath};
+
+    #[test]
+    fn exit_is_kept_until_ready_pod_change_or_one_hour() {
+        let node = "cp1".to_owned();
+        let observation = |at_s: u64, facts: ProbeData| {
+            let (target, at) = (ProbeTarget::Node("prod".to_owned(), node.clone()), MonotonicTime(at_s * 1_000));
+            let kind = ProbeKind::TalosKubeletLog;
+            Observation {
+                target,
+                path: ProbePath::Talos,
+                kind,
+                sent_at: at,
+                finished_at: at,
+                outcome: ProbeOutcome::Healthy(facts),
+            }
+        };
+        let log = |exit| ProbeData::TalosKubeletLog(KubeletLog { last_exit: exit, ..KubeletLog::default() });
+        let mut exits = ApiserverExits::default();
+        let exit =
+            ContainerExit { cause: ExitCause::File, log_line: "open ca.crt".to_owned(), age: Duration::from_secs(5) };
+        exits.record(&observation(10, log(Some(exit))));
+        exits.record(&observation(15, log(None)));
+        let age_secs = |exits: &ApiserverExits, pod_s: u64, at_s: u64| {
+            exits
+                .last_exit(&node, Some(MonotonicTime(pod_s * 1_000)), MonotonicTime(at_s * 1_000))
+                .map(|(_, age_secs)| age_secs.as_secs())
+        };
+        assert_eq!(age_secs(&exits, 0, 20), Some(15));
+        assert_eq!((age_secs(&exits, 12, 20), age_secs(&exits, 0, 3_700)), (None, None));
+        exits.record(&observation(
+            30,
+            ProbeData::Apiserver(ApiserverStatus { ready: false, ..ApiserverStatus::default() }),
+        ));
+        assert_eq!(age_secs(&exits, 0, 31), Some(26));
+        exits.record(&observation(
+            32,
+            ProbeData::Apiserver(ApiserverStatus { ready: true, ..ApiserverStatus::default() }),
+        ));
+        assert_eq!(age_secs(&exits, 0, 33), None);
+    }
+}

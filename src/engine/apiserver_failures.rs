@@ -1,0 +1,81 @@
+//! How each API server last failed: since when it has not been ready, and which checks failed before it exited.
+//!
+//! A dead API server does not serve `/readyz`, so its last response is remembered until it is ready again. Bounded to
+//! one entry per node. `diagnosis` draws the conclusions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::etcd_access::is_etcd_check;
+use crate::observation::{NodeName, Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause};
+use crate::time::MonotonicTime;
+
+/// A starting API server is not ready for some seconds. One that still fails a check after this time is stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(20);
+/// The check that fails during a graceful shutdown.
+const SHUTDOWN_CHECK: &str = "shutdown";
+
+/// The last failure of every API server.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ApiserverFailures(BTreeMap<NodeName, ApiserverFailure>);
+
+/// The last failure of one API server.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ApiserverFailure {
+    /// When it was last ready; without a credential, when its port last accepted a connection.
+    pub(crate) last_ready_at: Option<MonotonicTime>,
+    /// When its port was last closed: any later response comes from a new process.
+    pub(crate) port_closed_at: Option<MonotonicTime>,
+    /// The checks that failed in its last response.
+    failing_checks: Vec<String>,
+    /// The first and the last time at which that process reported not ready.
+    failing_span: (MonotonicTime, MonotonicTime),
+}
+
+impl ApiserverFailure {
+    /// Whether its last response listed etcd among the failing checks.
+    pub(crate) fn failed_etcd_check(&self) -> bool {
+        self.failing_checks.iter().any(|check| is_etcd_check(check))
+    }
+
+    /// Returns the checks on which it was stuck until its last response, unless etcd was among them.
+    pub(crate) fn stuck_checks(&self) -> Option<String> {
+        let stuck = self.failing_span.1.since(self.failing_span.0) >= STUCK_AFTER && !self.failed_etcd_check();
+        (stuck && !self.failing_checks.is_empty()).then(|| self.failing_checks.join(", "))
+    }
+}
+
+impl ApiserverFailures {
+    pub(crate) fn get(&self, node: &NodeName) -> Option<&ApiserverFailure> {
+        self.0.get(node)
+    }
+
+    /// Updates the failures from one observation.
+    pub(crate) fn record(&mut self, observation: &Observation) {
+        let (Some(node), ProbeKind::Apiserver) = (observation.target.node(), observation.kind) else { return };
+        let failure = match self.0.get_mut(node) {
+            Some(failure) => failure,
+            None => self.0.entry(node.clone()).or_default(),
+        };
+        let at = observation.finished_at;
+        match &observation.outcome {
+            ProbeOutcome::Healthy(ProbeData::Apiserver(status)) if status.ready => {
+                failure.last_ready_at = Some(at);
+                failure.failing_checks.clear();
+            }
+            ProbeOutcome::Healthy(ProbeData::Apiserver(status))
+                if status.failing_checks.iter().all(|check| check != SHUTDOWN_CHECK) =>
+            {
+                let is_ongoing =
+                    !failure.failing_checks.is_empty() && failure.port_closed_at < Some(failure.failing_span.1);
+                failure.failing_span = (if is_ongoing { failure.failing_span.0 } else { at }, at);
+                failure.failing_checks.clone_from(&status.failing_checks);
+            }
+            ProbeOutcome::Unknown(UnknownCause::NoCredential | UnknownCause::Unauthorized(_)) => {
+                failure.last_ready_at = Some(at)
+            }
+            ProbeOutcome::Unhealthy(ProbeFailure::Refused) => failure.port_closed_at = Some(at),
+            _ => {}
+        }
+    }
+}

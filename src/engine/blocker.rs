@@ -1,0 +1,114 @@
+//! Blockers: which check did not pass, why, and when the blocker clears.
+//!
+//! The checks themselves are in `check`; `blockers` tracks which blockers were written to the journal.
+
+use std::fmt;
+
+use crate::observation::ProbeKind;
+use crate::reason::ReasonMessage;
+use crate::time::{HumanDuration, MonotonicTime};
+
+/// The results of all checks for one playbook on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CheckResults {
+    /// Each check that passed, with its message.
+    pub passed: Vec<(&'static str, ReasonMessage)>,
+    /// Each check that did not pass.
+    pub blockers: Vec<Blocker>,
+}
+
+impl CheckResults {
+    /// Returns each check that passed, with its rendered message.
+    #[must_use]
+    pub fn passed_messages(&self) -> Vec<(&'static str, String)> {
+        self.passed.iter().map(|(check, reason)| (*check, reason.to_string())).collect()
+    }
+}
+
+/// The guard that blocks until an operator allows the playbook.
+pub const AUTHORITY_GUARD: &str = "authority";
+
+/// The guard that blocks while a limit is reached, or while the journal does not respond.
+pub const BUDGET_GUARD: &str = "budget";
+
+/// Pseudo-check: no open finding triggers the playbook.
+pub const WHEN_CONDITION: &str = "when";
+
+/// A check that did not pass, its reason, and the condition that unblocks it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Blocker {
+    /// The name of the check, or [`WHEN_CONDITION`].
+    pub check: &'static str,
+    pub reason: ReasonMessage,
+    pub unblock_condition: UnblockCondition,
+}
+
+impl Blocker {
+    /// Creates the blocker of a playbook that no open finding triggers.
+    pub(crate) fn not_triggered(reason: ReasonMessage, unblock_condition: UnblockCondition) -> Blocker {
+        Blocker { check: WHEN_CONDITION, reason, unblock_condition }
+    }
+}
+
+impl fmt::Display for Blocker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.reason, self.check)
+    }
+}
+
+/// When a blocker clears.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UnblockCondition {
+    /// At this time.
+    At(MonotonicTime),
+    /// When this finding closes.
+    FindingCloses(&'static str),
+    /// When this probe returns a result.
+    FreshProbe(ProbeKind),
+    /// When an operator configures a source for this probe.
+    ProbeConfigured(ProbeKind),
+    /// When the current run ends.
+    RunEnds,
+    /// When the journal can be written again.
+    JournalWritable,
+    /// When an operator changes it.
+    OperatorChange,
+    /// When an operator leaves the mode `observe`.
+    ModeChange,
+    /// When an operator approves the proposed run.
+    Approval,
+    /// When an operator acknowledges it.
+    Ack,
+    /// When the state of the target node changes; defib cannot be more specific.
+    NodeStateChange,
+    /// Never: the playbook has nothing to do on this node.
+    NotApplicable,
+    /// When an operator allows the playbook.
+    PlaybookAllowed,
+}
+
+impl UnblockCondition {
+    /// Describes the condition as of `now`.
+    #[must_use]
+    pub fn describe(&self, now: MonotonicTime) -> String {
+        match self {
+            UnblockCondition::At(time) => format!("for another {}", HumanDuration(time.since(now))),
+            UnblockCondition::FindingCloses(finding) => format!("until {finding} ends"),
+            UnblockCondition::FreshProbe(_) => "until a new look clears it".to_owned(),
+            UnblockCondition::ProbeConfigured(kind) => match kind.config_keys() {
+                Some(keys) => format!("until the configuration has {keys}"),
+                None => "not possible in this version".to_owned(),
+            },
+            UnblockCondition::RunEnds => "until that run ends".to_owned(),
+            UnblockCondition::JournalWritable => "until the journal can be written".to_owned(),
+            UnblockCondition::OperatorChange | UnblockCondition::ModeChange => {
+                "until an operator changes this".to_owned()
+            }
+            UnblockCondition::Approval => "until an operator approves it (defib approve)".to_owned(),
+            UnblockCondition::Ack => "until an operator acknowledges it (defib ack)".to_owned(),
+            UnblockCondition::NodeStateChange => "until that changes".to_owned(),
+            UnblockCondition::NotApplicable => "nothing to do on this node".to_owned(),
+            UnblockCondition::PlaybookAllowed => "until it is allowed".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Tracks which blockers are in the journal, so that each is recorded once when it begins, when its kind of unblock
+//! condition changes, and when it ends. Values change constantly and appear only in the status.
+
+use std::collections::BTreeMap;
+use std::mem::{Discriminant, discriminant};
+use std::time::Duration;
+
+use crate::blocker::{Blocker, UnblockCondition};
+use crate::observation::NodeName;
+use crate::record::JournalRecord;
+use crate::time::MonotonicTime;
+
+/// How often journal blockers are recorded again while the journal is unresponsive, to detect its recovery.
+const JOURNAL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// (playbook, node, check)
+pub(crate) type BlockerKey = (String, NodeName, &'static str);
+
+#[derive(Default)]
+pub(crate) struct BlockerLog {
+    recorded: BTreeMap<BlockerKey, Discriminant<UnblockCondition>>,
+    retry_journal_at: MonotonicTime,
+}
+
+impl BlockerLog {
+    /// Compares the current blockers with the recorded ones and returns the records to write.
+    pub(crate) fn update(
+        &mut self,
+        current: &BTreeMap<BlockerKey, &Blocker>,
+        journal_available: bool,
+        now: MonotonicTime,
+    ) -> Vec<JournalRecord> {
+        if !journal_available && now >= self.retry_journal_at {
+            self.retry_journal_at = now + JOURNAL_RETRY_INTERVAL;
+            self.recorded.retain(|_, condition| *condition != discriminant(&UnblockCondition::JournalWritable));
+        }
+        let mut records = Vec::new();
+        self.recorded.retain(|key, _| {
+            let is_current = current.contains_key(key);
+            if !is_current {
+                records.push(blocker_record(key, None, now));
+            }
+            is_current
+        });
+        for (key, blocker) in current {
+            let condition = discriminant(&blocker.unblock_condition);
+            if self.recorded.insert(key.clone(), condition) != Some(condition) {
+                records.push(blocker_record(key, Some(blocker), now));
+            }
+        }
+        records
+    }
+}
+
+/// Builds the record of a blocker that began (`Some`) or ended (`None`).
+fn blocker_record(
+    (playbook, node, check): &BlockerKey,
+    blocker: Option<&Blocker>,
+    now: MonotonicTime,
+) -> JournalRecord {
+    JournalRecord::Blocker {
+        playbook: playbook.clone(),
+        node: node.clone(),
+        check,
+        raised: blocker.is_some(),
+        text: blocker.map_or_else(String::new, |blocker| blocker.reason.to_string()),
+        unblock_condition: blocker.map_or_else(String::new, |blocker| blocker.unblock_condition.describe(now)),
+        not_applicable: blocker.is_some_and(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicable),
+        lacks_permission: blocker.is_some_and(|blocker| {
+            matches!(
+                blocker.unblock_condition,
+                UnblockCondition::ModeChange | UnblockCondition::PlaybookAllowed | UnblockCondition::Approval
+            )
+        }),
+    }
+}

@@ -1,0 +1,80 @@
+//! The metrics of every node, shown in the status alongside the findings.
+
+use std::collections::BTreeMap;
+
+use crate::diagnosis::apiserver::oom_killed;
+use crate::diagnosis::host::template_values;
+use crate::diagnosis::host::vm_unprioritised::has_priority;
+use crate::diagnosis::place::PlaceholderValues;
+use crate::diagnosis::{self, memory};
+use crate::finding::FindingKey;
+use crate::observation::{
+    ApiserverStatus, EtcdMetrics, EtcdStatus, HypervisorHost, NodeName, TalosMachine, VirtualMachine,
+};
+use crate::status::NodeMetrics;
+use crate::view::ClusterView;
+use crate::window::ELECTION_WINDOW;
+
+/// Returns the metrics of every configured node.
+pub(crate) fn collect(view: &ClusterView<'_>) -> BTreeMap<NodeName, NodeMetrics> {
+    view.nodes().iter().map(|node| (node.clone(), node_metrics(view, node))).collect()
+}
+
+/// Returns the template values for a finding's next steps: the IDs of the node's VM and of its noisy neighbour, and the
+/// other placeholders.
+pub(crate) fn finding_values(
+    view: &ClusterView<'_>,
+    key: &FindingKey,
+) -> (Option<u64>, Option<u64>, PlaceholderValues) {
+    let (Some(rule), Some(node)) = (diagnosis::find_rule(key.rule), key.subject.node()) else {
+        return Default::default();
+    };
+    let (vm, neighbour) = if rule.needs_vm_ids() { vm_ids(view, node) } else { (None, None) };
+    let mut values = template_values(view, node);
+    values.retain(|name, _| rule.next_steps.iter().any(|step| step.contains(&format!("{{{name}}}"))));
+    (vm, neighbour, values)
+}
+
+fn template_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
+    let mut values = memory::placeholder_values(view, node, oom_killed::longest_window(view));
+    values.extend(template_values::host_values(view, node));
+    values
+}
+
+/// Returns the ID of the node's VM and that of the guest that uses the most CPU on the same host.
+fn vm_ids(view: &ClusterView<'_>, node: &NodeName) -> (Option<u64>, Option<u64>) {
+    (view.store.vm_ids.get(node).copied(), template_values::noisy_neighbour(view, node).map(|guest| guest.id))
+}
+
+#[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
+fn node_metrics(view: &ClusterView<'_>, node: &NodeName) -> NodeMetrics {
+    let window = view.etcd_window(node).ok();
+    let (status, metrics) = (view.get::<EtcdStatus>(node).ok(), view.get::<EtcdMetrics>(node).ok());
+    let (machine, apiserver) = (view.get::<TalosMachine>(node).ok(), view.get::<ApiserverStatus>(node).ok());
+    let (vm, neighbour) = vm_ids(view, node);
+    let percent = |available: u64, total: u64| (total > 0).then(|| 100.0 * available as f64 / total as f64);
+    NodeMetrics {
+        fsync_p99: window.and_then(|window| window.fsync(0.99)),
+        fsync_p50: window.and_then(|window| window.fsync(0.5)),
+        commit_p99: window.and_then(|window| window.commit(0.99)),
+        commit_p50: window.and_then(|window| window.commit(0.5)),
+        peer_round_trip_p99: window.and_then(|window| window.peer_round_trip(0.99)),
+        elections: status.map(|_| view.store.windows.elections_since(view.now - ELECTION_WINDOW)),
+        db_size_bytes: status
+            .map(|status| status.db_size_bytes as f64)
+            .or(metrics.and_then(|metrics| metrics.db_size_bytes)),
+        db_quota_bytes: metrics.and_then(|metrics| metrics.quota_bytes),
+        steal_percent: view.steal_percent(node).ok(),
+        memory_available_percent: machine
+            .and_then(|machine| percent(machine.memory_available_bytes, machine.memory_total_bytes)),
+        load1: machine.map(|machine| machine.load1),
+        clock_offset_ms: machine.and_then(|machine| machine.clock_offset_ms),
+        apiserver_latency: apiserver.map(|apiserver| apiserver.latency),
+        certificate_not_after: apiserver.and_then(|apiserver| apiserver.certificate_not_after),
+        vm_id: vm,
+        has_priority: view.get::<VirtualMachine>(node).is_ok_and(has_priority),
+        busiest_guest_id: neighbour,
+        defib_location: view.get::<HypervisorHost>(node).ok().and_then(|host| host.defib_location.clone()),
+        template_vars: template_values(view, node),
+    }
+}

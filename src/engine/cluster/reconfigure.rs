@@ -1,0 +1,93 @@
+//! Applies new settings to a running cluster engine. Observations, run history and operator commands are kept.
+//!
+//! If the cluster's machines or their addresses have changed, all observations are discarded. The cluster then starts
+//! as after a restart of defib: limits, pauses, a tripped breaker and escalations stay in force. A run whose step has
+//! started finishes as it began. A run that has not started is evaluated with the new settings (`recover`). The binary
+//! decides whether settings may change now.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::breaker::CircuitBreaker;
+use super::router::RouteSelector;
+use super::tracked::{FindingTable, TrackedFinding, finding_record};
+use super::{ClusterEngine, ClusterStatus, ObservedState};
+use crate::diagnosis::{self, DiagnosisRule};
+use crate::finding::{FindingKey, FindingSubject, RuleScope, StackLayer};
+use crate::observation::{ProbeKind, ProbeRequirement};
+use crate::playbook::Playbook;
+use crate::settings::{ClusterSettings, OperatingMode};
+use crate::time::MonotonicTime;
+
+/// Returns every finding that is possible with these settings, from the lowest layer up.
+pub(super) fn possible_findings(settings: &ClusterSettings) -> Vec<(FindingKey, &'static DiagnosisRule)> {
+    let keys = |rule: &'static DiagnosisRule| {
+        let subjects = match rule.scope {
+            RuleScope::Cluster => vec![FindingSubject::Cluster],
+            RuleScope::Node => settings.nodes.iter().cloned().map(FindingSubject::Node).collect(),
+        };
+        subjects.into_iter().map(move |subject| (FindingKey { rule: rule.name, subject }, rule))
+    };
+    // Without a hypervisor or a VIP to probe, omit the whole layer instead of showing unknown findings. Likewise omit
+    // findings about snapshots or logs that are not kept, and about nodes that defib may not read.
+    let is_configured = |kind: &ProbeKind| settings.enabled_probes.contains(kind);
+    let has_hypervisor = ProbeKind::requiring(ProbeRequirement::Hypervisor).any(|kind| is_configured(&kind));
+    let optional = |kind: &ProbeKind| {
+        matches!(
+            kind.spec().requires,
+            ProbeRequirement::Snapshots
+                | ProbeRequirement::Logs
+                | ProbeRequirement::Daemon
+                | ProbeRequirement::ClusterApi
+        ) || matches!(kind, ProbeKind::EtcdNodeLeases | ProbeKind::Workers)
+    };
+    let missing = |kind: &ProbeKind| optional(kind) && !is_configured(kind);
+    let applies = |rule: &&&'static DiagnosisRule| match rule.layer() {
+        StackLayer::Host => has_hypervisor,
+        StackLayer::Vip => is_configured(&ProbeKind::Vip) || !is_configured(&ProbeKind::Apiserver),
+        _ => !rule.probe_kinds.iter().any(missing),
+    };
+    diagnosis::ALL_RULES.iter().filter(applies).flat_map(|rule| keys(rule)).collect()
+}
+
+impl ClusterEngine {
+    /// Applies these settings. `moved_at` is the time at which the cluster's machines or addresses changed, if they
+    /// did; no run may be in progress then.
+    pub(crate) fn reconfigure(
+        &mut self,
+        settings: ClusterSettings,
+        mode: OperatingMode,
+        playbooks: Arc<[Arc<Playbook>]>,
+        moved_at: Option<MonotonicTime>,
+    ) {
+        let mut previous: BTreeMap<_, _> = std::mem::take(&mut self.tracked).into_entries().collect();
+        if let Some(now) = moved_at {
+            previous.clear();
+            self.runs.current = None;
+            self.observed = ObservedState { valid_since: now, ..ObservedState::default() };
+            self.router = RouteSelector::restored(self.router.route(), &settings.nodes);
+            self.history.breaker = CircuitBreaker::restored(self.history.breaker.harm().cloned());
+            self.incidents.reset();
+            self.history.escalations.reset_to_restored();
+            self.status = ClusterStatus::default();
+        }
+        self.observed
+            .store
+            .forget(&self.settings.enabled_probes.difference(&settings.enabled_probes).copied().collect());
+        let tracked = possible_findings(&settings).into_iter().map(|(key, rule)| {
+            let entry = previous.remove(&key).unwrap_or_else(|| TrackedFinding::new(rule));
+            (key, entry)
+        });
+        self.tracked = FindingTable::new(tracked.collect());
+        // These findings are no longer evaluated.
+        for (key, _) in previous.into_iter().filter(|(_, entry)| entry.open_since().is_some()) {
+            let text = "the configuration no longer asks for it".to_owned();
+            self.outbox.records.push(finding_record(&key, false, false, text));
+        }
+        (self.settings, self.policy.mode, self.policy.playbooks) = (settings, mode, playbooks);
+        self.withdraw_disallowed_proposal();
+        // Limit usage depends on the playbooks.
+        self.status.limits = Arc::default();
+        (self.schedule.dirty, self.schedule.quiet) = (true, false);
+    }
+}

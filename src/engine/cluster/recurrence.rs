@@ -1,0 +1,82 @@
+//! Detects repairs that do not last: if a finding recurs within minutes, the run did not fix it.
+//!
+//! For example, a kubelet restart starts the API server again, but with a slow disk or too little memory it is killed
+//! again before it is useful. Another restart would do the same. `ledger` applies the consequences.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::finding::FindingKey;
+use crate::observation::NodeName;
+use crate::playbook::Playbook;
+use crate::time::MonotonicTime;
+
+/// A finding that recurs within this time of a run's end was not repaired.
+const RECURRENCE_WINDOW: Duration = Duration::from_secs(10 * 60);
+
+/// The runs that succeeded recently. Bounded by the run limits.
+#[derive(Debug, Default)]
+pub(crate) struct RecentRepairs(Vec<RecentRepair>);
+
+#[derive(Debug)]
+struct RecentRepair {
+    run: String,
+    playbook: Arc<Playbook>,
+    node: NodeName,
+    at: MonotonicTime,
+}
+
+/// A repair that did not last.
+pub(crate) struct Recurrence {
+    pub(crate) run: String,
+    /// The finding that recurred.
+    pub(crate) finding: FindingKey,
+    /// The time from the run's end to the recurrence.
+    pub(crate) after: Duration,
+}
+
+impl RecentRepairs {
+    /// Records a successful run.
+    pub(crate) fn add(&mut self, run: &str, playbook: &Arc<Playbook>, node: &NodeName, now: MonotonicTime) {
+        self.0.push(RecentRepair { run: run.to_owned(), playbook: Arc::clone(playbook), node: node.clone(), at: now });
+    }
+
+    /// Forgets the repairs on nodes that are being taken down on purpose, where a failure says nothing about the
+    /// repair.
+    pub(crate) fn forget_nodes(&mut self, taken_down: impl Fn(&NodeName) -> bool) {
+        self.0.retain(|repair| !taken_down(&repair.node));
+    }
+
+    /// Returns a run of this playbook whose repair may not last: its finding is pending again or unknown.
+    pub(crate) fn find_unconfirmed(
+        &self,
+        playbook: &str,
+        may_last: impl Fn(&FindingKey) -> bool,
+    ) -> Option<(&str, FindingKey)> {
+        let repairs = self.0.iter().filter(|repair| repair.playbook.name == playbook);
+        repairs
+            .filter_map(|repair| {
+                Some((repair.run.as_str(), repair.playbook.verify.finding_keys(&repair.node).find(&may_last)?))
+            })
+            .next()
+    }
+
+    /// Removes and returns the repairs whose finding has recurred. `open_since` returns when a finding opened.
+    pub(crate) fn take_recurrences(
+        &mut self,
+        open_since: impl Fn(&FindingKey) -> Option<MonotonicTime>,
+        now: MonotonicTime,
+    ) -> Vec<Recurrence> {
+        self.0.retain(|repair| now.since(repair.at) <= RECURRENCE_WINDOW);
+        let mut recurrences = Vec::new();
+        self.0.retain(|repair| {
+            let recurred = repair.playbook.verify.finding_keys(&repair.node).find(|key| open_since(key).is_some());
+            let recurred =
+                recurred.map(|finding| Recurrence { run: repair.run.clone(), finding, after: now.since(repair.at) });
+            let lasts = recurred.is_none();
+            recurrences.extend(recurred);
+            lasts
+        });
+        recurrences
+    }
+}

@@ -1,0 +1,228 @@
+//! The state of each etcd voter with respect to quorum, and the evidence for it.
+//!
+//! Only these prove that etcd has no quorum: members that report no leader, members that respond but time out on
+//! linearizable reads, and members whose process is gone according to their machine or API server. A refused
+//! connection, a rejected certificate, a missing permission or a response that is not from etcd only say something
+//! about defib's access; the member may still serve other clients. But a machine that refuses every port runs nothing,
+//! as during boot, so its member counts as unresponsive.
+
+use crate::apiserver_failures::ApiserverFailure;
+use crate::observation::{
+    EtcdMembers, EtcdMetrics, EtcdStatus, NodeName, ProbeData, ProbeFailure, ProbeKind, ProbeTarget, TalosServices,
+    TimeoutStage, VirtualMachine,
+};
+use crate::reason::{UnknownReason, reason};
+use crate::view::{ClusterView, ProbeLookup};
+
+/// One voter's state with respect to quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum EtcdVoterState {
+    /// A linearizable read through the member succeeded, which proves quorum.
+    Serving,
+    /// Reports no leader in this term.
+    NoLeader(u64),
+    /// Responds, but linearizable reads time out.
+    ReadsTimeOut,
+    /// Has not responded since it started, and no API server shows that etcd serves other clients.
+    Starting,
+    /// The process is gone, with the evidence.
+    Absent(String),
+    /// Neither the member nor anything on the path to it responds, or its machine refuses every port.
+    Unresponsive,
+    /// Unknown, with the reason.
+    Unknown(UnknownReason),
+}
+
+impl EtcdVoterState {
+    /// Whether etcd or its machine reports that the member takes no part in any quorum.
+    pub(crate) fn is_out_of_quorum(&self) -> bool {
+        matches!(
+            self,
+            EtcdVoterState::NoLeader(_)
+                | EtcdVoterState::ReadsTimeOut
+                | EtcdVoterState::Starting
+                | EtcdVoterState::Absent(_)
+        )
+    }
+}
+
+/// Returns the state of the member on this node.
+pub(crate) fn voter_state(view: &ClusterView<'_>, node: &NodeName) -> EtcdVoterState {
+    let (read_probe, status_probe) = (ProbeKind::EtcdReadLinearizable, ProbeKind::EtcdStatus);
+    let read = view.lookup_node(node, read_probe);
+    if read.facts().is_some() {
+        return EtcdVoterState::Serving;
+    }
+    if let Ok(status) = view.get::<EtcdStatus>(node) {
+        return match read.failure() {
+            // If reads are not probed, the member's own report is the only evidence.
+            Some(ProbeFailure::Timeout(TimeoutStage::Response)) if status.leader != 0 => EtcdVoterState::ReadsTimeOut,
+            Some(_) if status.leader == 0 => EtcdVoterState::NoLeader(status.term),
+            None if status.leader == 0 && matches!(read, ProbeLookup::NotConfigured) => {
+                EtcdVoterState::NoLeader(status.term)
+            }
+            _ => EtcdVoterState::Unknown(view.unknown_reason(node, read_probe)),
+        };
+    }
+    if let Some(evidence) = proven_absent(view, node).or_else(|| inferred_absent(view, node)) {
+        return EtcdVoterState::Absent(evidence);
+    }
+    let lookup = view.lookup_node(node, status_probe);
+    let is_ready = |node: &NodeName| view.is_apiserver_ready(node);
+    match lookup.failure() {
+        _ if is_starting(view, node) && !view.nodes().iter().any(is_ready) => EtcdVoterState::Starting,
+        Some(ProbeFailure::Refused) if refuses_all_ports(view, node) => EtcdVoterState::Unresponsive,
+        Some(ProbeFailure::Refused) => EtcdVoterState::Unknown(port_refused_reason(view, node)),
+        Some(failure) if failure.is_unresponsive() => EtcdVoterState::Unresponsive,
+        // The machine responds but this port does not, so something on the path drops the traffic.
+        Some(ProbeFailure::Unreachable | ProbeFailure::Timeout(_)) if machine_responds(view, node) => {
+            EtcdVoterState::Unknown(
+                reason!("{why}, but the machine answers", why = view.unknown_reason(node, status_probe)).into(),
+            )
+        }
+        Some(ProbeFailure::Unreachable | ProbeFailure::Timeout(_)) => EtcdVoterState::Unresponsive,
+        _ => EtcdVoterState::Unknown(view.unknown_reason(node, status_probe)),
+    }
+}
+
+/// Whether the member is running and has not responded since it started. If that is unknown, it counts as waiting.
+pub(crate) fn is_waiting(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let lookup = view.lookup_node(node, ProbeKind::EtcdStatus);
+    if !lookup.failure().is_some_and(ProbeFailure::is_unresponsive) || proven_absent(view, node).is_some() {
+        return false;
+    }
+    let etcd = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
+    let answered = view.store.member_liveness.get(node).has_responded || etcd.is_some_and(|etcd| etcd.was_healthy);
+    // The metrics port responds from the start. A hung member stops responding there too.
+    let scraped_at =
+        view.store.latest(&view.node_target(node), ProbeKind::EtcdMetrics).map(|observation| observation.sent_at);
+    let leaderless = view.get::<EtcdMetrics>(node).is_ok_and(|metrics| metrics.has_leader == Some(false))
+        && scraped_at >= view.store.member_liveness.get(node).unresponsive_since;
+    // An unresponsive Talos says nothing about etcd.
+    (leaderless || !answered) && (etcd.is_some() || !lookup.is_via_talos())
+}
+
+/// Like [`is_waiting`], but only on a machine that is not frozen.
+pub(crate) fn is_starting(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let (talos, api) = (view.lookup_node(node, ProbeKind::TalosServices), view.lookup_node(node, ProbeKind::Apiserver));
+    is_waiting(view, node) && (talos.is_alive() || api.is_alive() || api.failure() == Some(&ProbeFailure::Refused))
+}
+
+/// Returns evidence from Talos or the hypervisor that no etcd process runs on this node.
+pub(crate) fn proven_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    let service = view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd"));
+    if let Some(etcd) = service.filter(|etcd| !etcd.is_running()) {
+        return Some(format!("Talos reports etcd as {}", etcd.state));
+    }
+    let vm = view.get::<VirtualMachine>(node).ok().filter(|vm| vm.state.is_off())?;
+    Some(format!("{} reports the VM as {}", vm.host, vm.state))
+}
+
+/// Like [`proven_absent`] for when Talos reports nothing. Needs two weak signals: the port refuses connections, and a
+/// second signal that a firewall on this port would not cause.
+pub(crate) fn inferred_absent(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    if !refuses_connection(view, node, ProbeKind::EtcdStatus) || view.get::<TalosServices>(node).is_ok() {
+        return None;
+    }
+    let closed = || "its port and its API server's are closed".to_owned();
+    absence_seen_by_others(view, node).or_else(|| both_ports_closed(view, node).then(closed))
+}
+
+/// Returns evidence from the API server or the peers that a member with a closed port is gone.
+fn absence_seen_by_others(view: &ClusterView<'_>, node: &NodeName) -> Option<String> {
+    if view.store.apiserver_failures.get(node).is_some_and(ApiserverFailure::failed_etcd_check) {
+        return Some("its port is closed, and the API server beside it failed at etcd".to_owned());
+    }
+    // k3s runs etcd and the API server in one process, so both exit together.
+    let leaderless = |peer| view.get::<EtcdStatus>(peer).is_ok_and(|status| status.leader == 0);
+    if refuses_connection(view, node, ProbeKind::Apiserver) && view.nodes().iter().any(leaderless) {
+        return Some("its port and its API server's are closed, and the others have no leader".to_owned());
+    }
+    view.leader_without_traffic_from(node)
+        .map(|peer| format!("its port is closed, and etcd on {peer} receives nothing from it"))
+}
+
+/// The weakest signal: the API server's port is closed too, and the member has served before or its peers are serving
+/// and list a voter for every node. A firewall on both ports looks the same, so the signal does not count while the VIP
+/// works although no member serves defib.
+fn both_ports_closed(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let vip = view.lookup(&ProbeTarget::Vip(view.cluster.clone()), ProbeKind::Vip);
+    let vip_works_anyway = matches!(vip.facts(), Some(ProbeData::Vip(vip)) if vip.ready)
+        && !view.nodes().iter().any(|peer| view.is_etcd_serving(peer));
+    let lists_every_node = |peer: &NodeName| {
+        let members = view.get::<EtcdMembers>(peer).ok().filter(|_| view.is_etcd_serving(peer));
+        members.is_some_and(|list| list.members.iter().filter(|member| !member.learner).count() >= view.nodes().len())
+    };
+    let is_member = || view.store.member_liveness.get(node).has_served || view.nodes().iter().any(lists_every_node);
+    refuses_connection(view, node, ProbeKind::Apiserver) && is_member() && !vip_works_anyway
+}
+
+/// Whether only defib cannot reach the member. It may still serve others behind a broken network or a firewall.
+pub(crate) fn may_serve_others(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    match voter_state(view, node) {
+        EtcdVoterState::Unresponsive => true,
+        EtcdVoterState::Absent(_) => {
+            proven_absent(view, node).is_none() && absence_seen_by_others(view, node).is_none()
+        }
+        _ => false,
+    }
+}
+
+fn refuses_connection(view: &ClusterView<'_>, node: &NodeName, kind: ProbeKind) -> bool {
+    view.lookup_node(node, kind).failure() == Some(&ProbeFailure::Refused)
+}
+
+/// Explains why a refused connection leaves the member's state unknown.
+pub(crate) fn port_refused_reason(view: &ClusterView<'_>, node: &NodeName) -> UnknownReason {
+    match view.get::<TalosServices>(node).ok().and_then(|services| services.service("etcd")) {
+        Some(_) => reason!("etcd's port refuses defib, but Talos reports etcd as running").into(),
+        None => {
+            let reason = view.unknown_reason(node, ProbeKind::TalosServices);
+            reason!("etcd's port refuses defib, and Talos does not report whether etcd runs ({why})", why = reason)
+                .into()
+        }
+    }
+}
+
+/// Whether both the Talos and API server ports refuse connections, which a firewall on etcd's port would not cause.
+pub(crate) fn refuses_all_ports(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    [ProbeKind::TalosServices, ProbeKind::Apiserver].into_iter().all(|kind| refuses_connection(view, node, kind))
+}
+
+fn machine_responds(view: &ClusterView<'_>, node: &NodeName) -> bool {
+    let responds = |kind| view.lookup_node(node, kind).has_responded();
+    [ProbeKind::TalosServices, ProbeKind::Apiserver].into_iter().any(responds)
+}
+
+/// A tally of the voters when none is serving.
+pub(crate) struct VoterTally {
+    /// Voters that are out of quorum according to themselves or their machines.
+    pub(crate) out_of_quorum: usize,
+    /// Voters that respond, but report no leader or time out on reads.
+    pub(crate) responding: usize,
+    /// The reason for the first voter whose state is unknown.
+    pub(crate) unknown_reason: Option<UnknownReason>,
+    /// The remaining voters are too few for a quorum, whatever their state.
+    pub(crate) too_few: bool,
+}
+
+/// Tallies the voters. Returns `None` if one of them is serving.
+pub(crate) fn tally_voters(view: &ClusterView<'_>) -> Option<VoterTally> {
+    let is_voter = |node: &&NodeName| !view.get::<EtcdStatus>(node).is_ok_and(|status| status.learner);
+    let mut tally = VoterTally { out_of_quorum: 0, responding: 0, unknown_reason: None, too_few: false };
+    for node in view.nodes().iter().filter(is_voter) {
+        match voter_state(view, node) {
+            EtcdVoterState::Serving => return None,
+            state if state.is_out_of_quorum() => {
+                tally.out_of_quorum += 1;
+                tally.responding += usize::from(!matches!(state, EtcdVoterState::Absent(_)));
+            }
+            EtcdVoterState::Unknown(reason) => {
+                tally.unknown_reason = tally.unknown_reason.or_else(|| Some(reason.on_node(node)))
+            }
+            _ => {}
+        }
+    }
+    tally.too_few = view.voter_count().saturating_sub(tally.out_of_quorum) < view.quorum();
+    Some(tally)
+}

@@ -1,0 +1,79 @@
+//! Describes the consumers of a host's CPU and memory: the guests that use the most CPU, and the running tasks.
+//!
+//! A guest under CPU pressure needs more than it uses, so its wait is named too if the host reports it. Each guest is
+//! named with its ID, because an operator has to act on it. The cluster's own nodes are omitted, because they should
+//! not be limited.
+
+use crate::observation::{GuestUsage, HostTask, HypervisorHost, VirtualMachine};
+use crate::view::ClusterView;
+
+/// The maximum number of guests named for their usage, and of tasks. One more guest is named for its CPU pressure.
+const MAX_NAMED: usize = 2;
+/// A guest that uses less than this fraction of a hardware thread is named only if it is under CPU pressure.
+const MIN_CPUS_USED: f64 = 0.5;
+/// A guest that waits for a CPU less often than this gets nearly all that it needs.
+const MIN_PRESSURE_PERCENT: f64 = 10.0;
+const GIB: f64 = (1_u64 << 30) as f64;
+
+/// Describes the host's CPU consumers as a sentence suffix. Empty if there are no other guests or they are unknown.
+pub(crate) fn describe_cpu_consumers(view: &ClusterView<'_>, host: &HypervisorHost) -> String {
+    let mut guests = significant_guests(view, host);
+    let top: Vec<&GuestUsage> = guests.by_ref().take(MAX_NAMED).collect();
+    let waiting =
+        guests.filter_map(|guest| Some((cpu_pressure(guest)?, guest))).max_by(|(a, _), (b, _)| a.total_cmp(b));
+    let named = top
+        .into_iter()
+        .chain(waiting.map(|(_, guest)| guest))
+        .map(guest)
+        .chain(host.tasks.iter().take(MAX_NAMED).map(task));
+    let named: Vec<String> = named.collect();
+    if named.is_empty() { String::new() } else { format!(": {}", named.join(", ")) }
+}
+
+/// Returns the limitable guest that uses the most CPU on the host.
+pub(super) fn top_limitable_guest<'a>(view: &ClusterView<'a>, host: &'a HypervisorHost) -> Option<&'a GuestUsage> {
+    significant_guests(view, host).find(|guest| guest.can_be_limited)
+}
+
+/// Returns the guests that use or need significant CPU and are not nodes of the cluster.
+fn significant_guests<'a>(view: &ClusterView<'a>, host: &'a HypervisorHost) -> impl Iterator<Item = &'a GuestUsage> {
+    let machines = view.nodes().iter().filter_map(|node| view.get::<VirtualMachine>(node).ok());
+    let node_vm_ids: Vec<u64> = machines.filter(|vm| vm.host == host.name).map(|vm| vm.id).collect();
+    let is_significant = |guest: &GuestUsage| guest.cpus_used >= MIN_CPUS_USED || cpu_pressure(guest).is_some();
+    host.guests.iter().filter(move |guest| is_significant(guest) && !node_vm_ids.contains(&guest.id))
+}
+
+/// Returns the percentage of time that a guest waits for a CPU. `None` if negligible or unknown.
+fn cpu_pressure(guest: &GuestUsage) -> Option<f64> {
+    guest.pressure_cpu_percent.filter(|percent| *percent >= MIN_PRESSURE_PERCENT)
+}
+
+/// Describes a guest's CPU usage and pressure.
+fn guest(guest: &GuestUsage) -> String {
+    let pressure = cpu_pressure(guest).map(|percent| format!(" and waits for more {percent:.0} % of the time"));
+    let kind = if guest.container { "container" } else { "VM" };
+    format!("{} ({kind} {}) uses {:.1} CPUs{}", guest.name, guest.id, guest.cpus_used, pressure.unwrap_or_default())
+}
+
+/// Describes a task and the guest that it affects.
+fn task(task: &HostTask) -> String {
+    let label = match task.kind.as_str() {
+        "vzdump" => "a backup",
+        "qmigrate" | "vzmigrate" => "a migration",
+        HostTask::REPLICATION => "a replication",
+        HostTask::SCRUB => "a scrub or resilver of ZFS",
+        kind => kind,
+    };
+    let subject = task.guest.map_or_else(String::new, |guest| format!(" of VM {guest}"));
+    format!("{label}{subject} runs")
+}
+
+/// Describes the host's swap usage and the memory that guests share through KSM.
+#[expect(clippy::cast_precision_loss, reason = "sizes far below 2^53 bytes, shown rounded")]
+pub(super) fn describe_swap_and_ksm(host: &HypervisorHost) -> String {
+    let to_gib = |bytes: Option<u64>| bytes.map(|bytes| bytes as f64 / GIB).filter(|gib| *gib >= 0.1);
+    let swap = to_gib(host.swap_used_bytes).map(|gib| format!("; {gib:.1} GiB are in swap"));
+    let shared = to_gib(host.memory_shared_bytes);
+    let shared = shared.map(|gib| format!("; VMs share {gib:.1} GiB (KSM) until they write to it"));
+    [swap, shared].into_iter().flatten().collect()
+}

@@ -1,0 +1,70 @@
+//! Template values for the commands that an operator runs on a hypervisor host: host, guest, CPU limit and migration
+//! target.
+
+use std::collections::BTreeMap;
+
+use super::consumers::top_limitable_guest;
+use crate::diagnosis::place::{self, PlaceholderValues};
+use crate::observation::{GuestUsage, HypervisorHost, NodeName};
+use crate::view::ClusterView;
+
+/// Returns the limitable guest that uses the most CPU on a node's host. If the host is no longer busy, returns the one
+/// that did.
+pub(crate) fn noisy_neighbour<'a>(view: &ClusterView<'a>, node: &NodeName) -> Option<&'a GuestUsage> {
+    let mut hosts =
+        view.store.hosts.last_busy_snapshot(node, view.now).into_iter().chain(view.get::<HypervisorHost>(node));
+    hosts.find_map(|host| top_limitable_guest(view, host))
+}
+
+/// Returns the placeholder values for a node's host and for the hosts of the whole cluster.
+pub(crate) fn host_values(view: &ClusterView<'_>, node: &NodeName) -> PlaceholderValues {
+    let names = &view.store.hosts.names;
+    if names.is_empty() {
+        return PlaceholderValues::new();
+    }
+    let host_of = |node: &NodeName| view.get::<HypervisorHost>(node).ok();
+    let (host, neighbour) = (host_of(node), noisy_neighbour(view, node));
+    let guest = neighbour.or_else(|| host?.guests.iter().find(|guest| guest.can_be_limited));
+    let cores = neighbour.map(|guest| format!("{:.0}", (guest.cpus_used / 2.0).floor().max(1.0)));
+    let crowded_node = node_on_shared_host(view);
+    let free_host = |host: &HypervisorHost| {
+        let runs_node = |other_host: &String| view.nodes().iter().any(|node| names.get(node) == Some(other_host));
+        host.other_hosts.iter().find(|other_host| !runs_node(other_host)).and_then(shell_safe)
+    };
+    let pause_scrub = |host: &HypervisorHost| match &host.scrubbing_pool {
+        Some(pool) => {
+            let (host_name, pool) = (shell_safe(&host.name)?, shell_safe(pool)?);
+            Some(format!(". Pause the scrub on {host_name}: `zpool scrub -p {pool}`"))
+        }
+        None => Some(String::new()),
+    };
+    let with_defib = view.nodes().iter().filter_map(host_of).find(|host| host.defib_location.is_some());
+    let entries = [
+        (place::NODE_HOST, names.get(node).and_then(shell_safe)),
+        (place::CORES, cores.or(host.map(|_| String::new()))),
+        (place::GUEST, guest.map(|guest| guest.id.to_string())),
+        (place::TARGET_HOST, host.and_then(|host| free_host(host).or_else(|| shell_safe(host.other_hosts.first()?)))),
+        (place::PAUSE_SCRUB, host.and_then(pause_scrub)),
+        (place::VOTER, crowded_node.and_then(|node| view.store.vm_ids.get(node)).map(u64::to_string)),
+        (place::VOTER_HOST, crowded_node.and_then(|node| names.get(node)).and_then(shell_safe)),
+        (place::FREE_HOST, crowded_node.and_then(host_of).and_then(free_host)),
+        (place::DEFIB_HOST, with_defib.and_then(|host| shell_safe(&host.name))),
+    ];
+    place::collect_values(entries.into_iter().filter_map(|(placeholder, text)| Some((placeholder, text?))))
+}
+
+/// Returns the last node on the host with the most nodes, if that host has several.
+fn node_on_shared_host<'a>(view: &ClusterView<'a>) -> Option<&'a NodeName> {
+    let mut by_host: BTreeMap<&String, Vec<&NodeName>> = BTreeMap::new();
+    for (node, host) in view.nodes().iter().filter_map(|node| Some((node, view.store.hosts.names.get(node)?))) {
+        by_host.entry(host).or_default().push(node);
+    }
+    by_host.into_values().filter(|nodes| nodes.len() > 1).max_by_key(Vec::len)?.pop()
+}
+
+/// Returns a name from the hypervisor if it is safe to paste into a shell.
+fn shell_safe(name: impl AsRef<str>) -> Option<String> {
+    let name = name.as_ref();
+    let safe = name.chars().all(|ch| ch.is_ascii_alphanumeric() || "-_.:".contains(ch));
+    (safe && name.starts_with(|first: char| first.is_ascii_alphanumeric())).then(|| name.to_owned())
+}

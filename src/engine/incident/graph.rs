@@ -1,0 +1,217 @@
+//! The causal graph of a cluster's open findings: the causal map, applied to actual nodes and times.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::diagnosis::map::{self, CausalLink, Component, FailureMode, FaultScope};
+use crate::diagnosis::{self, DiagnosisRule, RuleTag};
+use crate::finding::{CausalFlags, FindingKey, FindingSubject, Severity, StackLayer};
+use crate::observation::NodeName;
+use crate::time::{MonotonicTime, SignedMonotonicTime};
+
+/// A cause may be observed this much later than its effect: a probe burst queries the machine when the effect appears.
+const DETECTION_LAG: Duration = Duration::from_millis(500);
+/// A warning explains what begins within this time after its onset, or after it was last severe. Equals the kubelet's
+/// longest back-off.
+const RECENT_CAUSE_WINDOW: Duration = Duration::from_secs(5 * 60);
+
+/// A finding's node in the causal graph.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CausalNode<'a> {
+    pub(crate) key: &'a FindingKey,
+    pub(crate) rule: &'static DiagnosisRule,
+    /// When the finding began, according to its evidence.
+    pub(crate) onset: SignedMonotonicTime,
+    /// When the finding began, or was last severe.
+    pub(crate) acute_at: SignedMonotonicTime,
+    pub(crate) flags: CausalFlags,
+}
+
+impl CausalNode<'_> {
+    /// Whether this finding can explain `effect` according to the causal map and their times. If both are node
+    /// findings, they must be on the same node.
+    pub(crate) fn explains(&self, effect: &CausalNode<'_>) -> bool {
+        let in_scope = match (&self.key.subject, &effect.key.subject) {
+            (FindingSubject::Node(node), FindingSubject::Node(effect_node)) => {
+                node == effect_node || self.affects_all_nodes(effect)
+            }
+            _ => true,
+        };
+        let is_earlier = self.onset <= effect.onset.after(DETECTION_LAG) && !effect.flags.self_explained;
+        in_scope
+            && !self.flags.minor
+            && map::causal_link(self.rule, effect.rule).is_some_and(|link| match link {
+                CausalLink::Always => true,
+                CausalLink::IfEarlier => is_earlier,
+                CausalLink::IfRecent => is_earlier && effect.onset <= self.acute_at.after(RECENT_CAUSE_WINDOW),
+            })
+    }
+
+    /// Whether this is a fault of the etcd leader, and the effect is in one of etcd's clients.
+    fn affects_all_nodes(&self, effect: &CausalNode<'_>) -> bool {
+        self.flags.leader_fault && effect.rule.component > Component::EtcdQuorum
+    }
+}
+
+/// The topology that decides whether a node's fault affects the whole cluster.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ClusterTopology<'a> {
+    pub(crate) node_count: usize,
+    /// The only node that can be to blame for a lost VIP: it held the VIP last, and another API server has long been
+    /// ready. `None` if unknown.
+    pub(crate) blamed_vip_holder: Option<&'a NodeName>,
+}
+
+/// The open findings, since when each is open, and which explains which.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FindingGraph {
+    pub(crate) open_since: BTreeMap<FindingKey, MonotonicTime>,
+    /// Findings that were not observed recently and that other evidence contradicts. They explain nothing. Each maps to
+    /// the finding that hides it.
+    pub(crate) contradicted: BTreeMap<FindingKey, Option<FindingKey>>,
+    /// Intermittent findings that are currently absent.
+    pub(crate) intermittent: BTreeSet<FindingKey>,
+    /// Each finding's onset, according to its evidence, and all its causes.
+    links: BTreeMap<FindingKey, (SignedMonotonicTime, Vec<FindingKey>)>,
+}
+
+impl FindingGraph {
+    /// Builds the graph from journal records, for a cluster of `node_count` nodes. The journal does not record how
+    /// recent or severe a warning was, so each explains whatever it can: pass only findings that belonged together.
+    #[must_use]
+    pub fn from_journal<'a>(since: &'a BTreeMap<FindingKey, MonotonicTime>, node_count: usize) -> FindingGraph {
+        let to_node = |(key, since): (&'a FindingKey, &MonotonicTime)| {
+            let rule = diagnosis::find_rule(key.rule)?;
+            let onset =
+                if rule.class.is_failure() { SignedMonotonicTime::from(*since) } else { SignedMonotonicTime::MIN };
+            Some(CausalNode {
+                key,
+                rule,
+                onset,
+                acute_at: SignedMonotonicTime::MAX,
+                flags: CausalFlags {
+                    leader_fault: rule.failure_mode == FailureMode::Slow && rule.layer() == StackLayer::Etcd,
+                    ..CausalFlags::default()
+                },
+            })
+        };
+        let findings: Vec<_> = since.iter().filter_map(to_node).collect();
+        FindingGraph { open_since: since.clone(), ..FindingGraph::default() }
+            .with_links(&findings, ClusterTopology { node_count, blamed_vip_holder: None })
+    }
+
+    /// Creates a graph without edges; [`FindingGraph::with_links`] adds them.
+    pub(crate) fn new(
+        open_since: BTreeMap<FindingKey, MonotonicTime>,
+        contradicted: BTreeMap<FindingKey, Option<FindingKey>>,
+        intermittent: BTreeSet<FindingKey>,
+    ) -> FindingGraph {
+        FindingGraph { open_since, contradicted, intermittent, links: BTreeMap::new() }
+    }
+
+    /// Computes which finding explains which. `findings` has one entry per open finding.
+    pub(crate) fn with_links(mut self, findings: &[CausalNode<'_>], topology: ClusterTopology<'_>) -> FindingGraph {
+        let candidates: Vec<Vec<&CausalNode<'_>>> =
+            findings.iter().map(|effect| self.find_causes(effect, findings, topology)).collect();
+        let causes_of = |finding: &CausalNode<'_>| {
+            findings.iter().zip(&candidates).find(|(entry, _)| entry.key == finding.key).map(|(_, causes)| causes)
+        };
+        let link = |(effect, causes): (&CausalNode<'_>, &Vec<&CausalNode<'_>>)| {
+            // If two findings can explain each other, the earlier one is the cause.
+            let is_effect = |cause: &CausalNode<'_>| {
+                let mutual = causes_of(cause).is_some_and(|causes| causes.iter().any(|entry| entry.key == effect.key));
+                mutual && (effect.onset, effect.key) < (cause.onset, cause.key)
+            };
+            let causes = causes.iter().filter(|cause| !is_effect(cause)).map(|cause| cause.key.clone());
+            (effect.key.clone(), (effect.onset, causes.collect()))
+        };
+        let links = findings.iter().zip(&candidates).map(link).collect();
+        self.links = links;
+        self
+    }
+
+    fn find_causes<'s, 'a>(
+        &self,
+        effect: &CausalNode<'a>,
+        findings: &'s [CausalNode<'a>],
+        topology: ClusterTopology<'_>,
+    ) -> Vec<&'s CausalNode<'a>> {
+        let mut causes: Vec<_> = findings
+            .iter()
+            .filter(|cause| !self.contradicted.contains_key(cause.key) && cause.explains(effect))
+            .collect();
+        if effect.key.subject == FindingSubject::Cluster {
+            let nodes_of = |selected: &mut dyn Iterator<Item = &CausalNode<'a>>| -> BTreeSet<&'a NodeName> {
+                selected.filter_map(|finding| finding.key.subject.node()).collect()
+            };
+            let unhealthy = nodes_of(&mut causes.iter().copied());
+            let lost = nodes_of(
+                &mut findings
+                    .iter()
+                    .filter(|entry| entry.rule.component <= Component::Machine && entry.rule.class.is_failure()),
+            );
+            let non_members = nodes_of(&mut findings.iter().filter(|entry| entry.rule.has_tag(RuleTag::NotEtcdMember)));
+            let reaches =
+                |cause: &CausalNode<'_>, node: &NodeName| match (effect.rule.component.spec().fault_scope, topology) {
+                    // A node that is not a member does not affect the quorum.
+                    _ if effect.rule.component == Component::EtcdQuorum && non_members.contains(node) => false,
+                    _ if cause.rule.component == effect.rule.component || cause.affects_all_nodes(effect) => true,
+                    (FaultScope::AnyNode, _) => true,
+                    (FaultScope::Majority, _) => unhealthy.len() * 2 > topology.node_count,
+                    (FaultScope::VipHolder, ClusterTopology { blamed_vip_holder: Some(holder), .. }) => node == holder,
+                    // The VIP can return on any node, so its cause is whatever keeps the running machines from taking it.
+                    (FaultScope::VipHolder, _) => !lost.contains(node) || lost.len() == topology.node_count,
+                };
+            causes.retain(|cause| cause.key.subject.node().is_none_or(|node| reaches(cause, node)));
+        }
+        // A contradicted finding is also explained by the fault that hides its state.
+        let hidden_by =
+            self.contradicted.get(effect.key).and_then(Option::as_ref).filter(|_| effect.rule.class.is_failure());
+        let hiding = findings
+            .iter()
+            .find(|entry| hidden_by == Some(entry.key) && causes.iter().all(|known| known.key != entry.key));
+        causes.extend(hiding);
+        causes
+    }
+
+    /// Every open finding that explains this one.
+    #[must_use]
+    pub fn causes(&self, effect: &FindingKey) -> &[FindingKey] {
+        self.links.get(effect).map_or(&[], |(_, causes)| causes)
+    }
+
+    /// Returns the causes of `effect` that explain none of its other causes.
+    #[must_use]
+    pub fn direct_causes(&self, effect: &FindingKey) -> Vec<FindingKey> {
+        let causes = self.causes(effect);
+        causes.iter().filter(|cause| causes.iter().all(|peer| !self.causes(peer).contains(cause))).cloned().collect()
+    }
+
+    /// Counts the outages that this finding is or causes, directly or indirectly.
+    pub(crate) fn caused_outage_count(&self, cause: &FindingKey) -> usize {
+        let mut reached = BTreeSet::from([cause]);
+        let mut pending = vec![cause];
+        while let Some(cause) = pending.pop() {
+            let effects = self.links.iter().filter(|(_, (_, causes))| causes.contains(cause));
+            pending.extend(effects.map(|(effect, _)| effect).filter(|effect| reached.insert(effect)));
+        }
+        reached
+            .iter()
+            .filter_map(|key| diagnosis::find_rule(key.rule))
+            .filter(|rule| rule.class == Severity::Outage)
+            .count()
+    }
+
+    /// Returns when an open finding began, according to its evidence.
+    pub(crate) fn onset(&self, key: &FindingKey) -> Option<SignedMonotonicTime> {
+        self.links.get(key).map(|(onset, _)| *onset)
+    }
+}
+
+impl std::ops::Deref for FindingGraph {
+    type Target = BTreeMap<FindingKey, MonotonicTime>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.open_since
+    }
+}

@@ -1,0 +1,101 @@
+//! The journal messages of an incident: the opening message, and subsequent changes.
+
+use std::collections::BTreeSet;
+
+use super::{Incident, TrackedIncident};
+use crate::finding::FindingKey;
+use crate::record::{IncidentState, JournalRecord};
+use crate::time::{HumanDuration, MonotonicTime};
+
+impl Incident {
+    /// Returns a text such as `again, the 12th time in 7m`, or `None` for the first occurrence.
+    #[must_use]
+    pub fn describe_recurrence(&self) -> Option<String> {
+        let suffix = match (self.open_count % 10, self.open_count % 100) {
+            (_, 11..=13) => "th",
+            (1, _) => "st",
+            (2, _) => "nd",
+            (3, _) => "rd",
+            _ => "th",
+        };
+        let within = HumanDuration(self.opened_at.since(self.first_opened_at));
+        (self.open_count > 1).then(|| format!("again, the {}{suffix} time in {within}", self.open_count))
+    }
+}
+
+impl TrackedIncident {
+    /// Returns the first message after the incident opened.
+    pub(super) fn opening_message(&self) -> String {
+        let again = self.current.describe_recurrence().map_or_else(String::new, |again| format!("{again}: "));
+        let after = self.after_run.as_ref().map_or_else(String::new, |run| format!("new after a step of {run}: "));
+        let others = join_keys(self.current.findings.iter().filter(|key| **key != self.current.root));
+        let also = if others.is_empty() { others } else { format!("; also {others}") };
+        format!("{}root {}{also}", if again.is_empty() { after } else { again }, self.current.root)
+    }
+
+    /// Returns the record that this incident was merged into incident `id`.
+    pub(super) fn merge_record(&self, id: &str, now: MonotonicTime) -> Option<JournalRecord> {
+        let closed = Incident { findings: BTreeSet::new(), state: IncidentState::Closed, ..self.current.clone() };
+        let written = self.is_open() && self.written.is_some();
+        written.then(|| incident_record(&closed, format!("part of {id} after {}", self.describe_duration(now))))
+    }
+
+    pub(super) fn describe_duration(&self, now: MonotonicTime) -> String {
+        let duration = HumanDuration(now.since(self.current.opened_at));
+        if self.inherited { format!("{duration} since defib restarted, or longer") } else { duration.to_string() }
+    }
+}
+
+pub(super) const UNVERIFIABLE_MESSAGE: &str =
+    "nothing has been known of its findings for 15m: whether it is over cannot be told";
+
+/// Describes what changed since the last record.
+pub(super) fn describe_changes(previous: &Incident, current: &Incident) -> String {
+    let mut parts = Vec::new();
+    if previous.root != current.root {
+        parts.push(format!("root is {}, was {}", current.root, previous.root));
+    }
+    if previous.state != current.state {
+        parts.push(
+            match current.state {
+                IncidentState::Recovering => "a run is under way",
+                IncidentState::Verifying => "the step ended, its effect is watched",
+                IncidentState::Open if previous.state == IncidentState::Closed => "seen again since defib restarted",
+                IncidentState::Open if previous.state == IncidentState::Unverifiable => "its findings are known again",
+                IncidentState::Open if previous.state == IncidentState::Exhausted => "a person has looked",
+                IncidentState::Open => "no run is under way",
+                IncidentState::Exhausted => {
+                    "defib does nothing more about it before a person has looked: defib explain says why"
+                }
+                IncidentState::Unverifiable => UNVERIFIABLE_MESSAGE,
+                IncidentState::Closed => "over",
+            }
+            .to_owned(),
+        );
+    }
+    // The root was named above.
+    let new = join_keys(current.findings.difference(&previous.findings).filter(|key| **key != current.root));
+    let gone = join_keys(previous.findings.difference(&current.findings));
+    parts.extend(
+        [("new", new), ("gone", gone)]
+            .into_iter()
+            .filter(|(_, keys)| !keys.is_empty())
+            .map(|(label, keys)| format!("{label}: {keys}")),
+    );
+    parts.join("; ")
+}
+
+fn join_keys<'a>(keys: impl Iterator<Item = &'a FindingKey>) -> String {
+    keys.map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn incident_record(incident: &Incident, text: String) -> JournalRecord {
+    let closed = incident.state == IncidentState::Closed;
+    JournalRecord::Incident {
+        incident: incident.id.clone(),
+        state: incident.state,
+        root: if closed { None } else { Some(incident.root.clone()) },
+        findings: incident.findings.iter().cloned().collect(),
+        text,
+    }
+}

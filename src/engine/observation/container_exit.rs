@@ -1,0 +1,61 @@
+//! Why an API server container exited, according to its exit code and the last lines of its log.
+
+use std::time::Duration;
+
+/// Why one API server container exited.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContainerExit {
+    pub cause: ExitCause,
+    /// The line that names the cause, bounded by the probe; empty if no line does.
+    pub log_line: String,
+    /// How long before the observation's `sent` the last line was written, by the machine's clock.
+    pub age: Duration,
+}
+
+/// Why an API server exits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExitCause {
+    /// It could not reach etcd, or etcd did not respond in time.
+    Etcd,
+    /// A certificate or a key: its own, or one of another server.
+    Certificate,
+    /// Its encryption provider, such as a KMS plugin.
+    Encryption,
+    /// A file that the API server cannot read.
+    File,
+    /// A flag or a value that the API server does not accept.
+    Setting,
+    /// Another process has its port.
+    Port,
+    /// Another error, which its log quotes.
+    Other,
+    /// Its log names no error: it was killed or stopped.
+    NoErrorLogged,
+    /// Its exit code shows that it was killed, whatever its last lines say.
+    Killed,
+}
+
+impl ExitCause {
+    /// Whether the API server will exit again after every restart. A lost etcd may return by itself, and without an
+    /// error in the log nothing is known.
+    #[must_use]
+    pub fn is_persistent(self) -> bool {
+        !matches!(self, ExitCause::Etcd | ExitCause::NoErrorLogged | ExitCause::Killed)
+    }
+
+    /// Returns a phrase that follows `the API server of cp1`.
+    #[must_use]
+    pub fn description(self) -> &'static str {
+        match self {
+            ExitCause::Etcd => "could not reach etcd",
+            ExitCause::Certificate => "stops because of a certificate",
+            ExitCause::Encryption => "cannot use its encryption provider",
+            ExitCause::File => "cannot read a file",
+            ExitCause::Setting => "does not accept its settings",
+            ExitCause::Port => "finds its port in use",
+            ExitCause::Other => "stops with an error",
+            ExitCause::Killed => "was killed, perhaps after a failed liveness probe or for lack of memory",
+            ExitCause::NoErrorLogged => "ended without an error in its log",
+        }
+    }
+}

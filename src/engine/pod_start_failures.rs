@@ -1,0 +1,100 @@
+//! Why the kubelets do not run their API servers' pods, by their last log lines about it.
+//!
+//! A kubelet retries less and less often and logs nothing in between, and defib reads only the last few minutes of its
+//! log. So defib remembers the last reason until the kubelet logs another one, the pod runs, or the kubelet would have
+//! repeated it. Bounded to one entry per node. `check` draws the conclusions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::observation::{
+    KubeletLog, NodeName, Observation, PodStartFailure, PodStartProblem, ProbeData, ProbeOutcome, ProbeTarget,
+    is_apiserver_running,
+};
+use crate::time::MonotonicTime;
+
+/// The last reason of each node's kubelet, and when it was read.
+#[derive(Clone, Debug, Default)]
+pub struct PodStartFailures(BTreeMap<NodeName, (PodStartFailure, MonotonicTime)>);
+
+impl PodStartFailures {
+    /// Updates the failures from one observation.
+    pub fn record(&mut self, observation: &Observation) {
+        let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(facts)) = (&observation.target, &observation.outcome)
+        else {
+            return;
+        };
+        match facts {
+            ProbeData::TalosKubeletLog(KubeletLog { pod_failure: Some(failure), .. }) => {
+                self.0.insert(node.clone(), (failure.clone(), observation.sent_at));
+            }
+            // The kubelet waits to start an existing container, so it has made progress.
+            ProbeData::TalosKubeletLog(KubeletLog { back_off: Some(_), .. }) => drop(self.0.remove(node)),
+            // The runtime also logs the end of a pull.
+            ProbeData::TalosKubeletLog(_)
+                if self.0.get(node).is_some_and(|(previous, _)| previous.kind == PodStartProblem::Pulling) =>
+            {
+                self.0.remove(node);
+            }
+            ProbeData::TalosContainers(containers) if is_apiserver_running(containers) => drop(self.0.remove(node)),
+            _ => {}
+        }
+    }
+
+    /// Why a node's kubelet does not run the pod, and how long ago it last logged the reason. `None`: it logged none,
+    /// or too long ago.
+    #[must_use]
+    pub fn get(&self, node: &NodeName, now: MonotonicTime) -> Option<(&PodStartFailure, Duration)> {
+        let (failure, read_at) = self.0.get(node)?;
+        let age = failure.age + now.since(*read_at);
+        (age <= failure.kind.validity()).then_some((failure, age))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observation::{APISERVER, CrashLoopBackOff, PodContainer, ProbeKind, ProbePath};
+
+    fn observation(at_s: u64, facts: ProbeData) -> Observation {
+        let (target, at) = (ProbeTarget::Node("prod".to_owned(), "cp1".to_owned()), MonotonicTime(at_s * 1_000));
+        let kind = ProbeKind::TalosKubeletLog;
+        Observation {
+            target,
+            path: ProbePath::Talos,
+            kind,
+            sent_at: at,
+            finished_at: at,
+            outcome: ProbeOutcome::Healthy(facts),
+        }
+    }
+
+    fn log(failure: Option<u64>, back_off: bool) -> ProbeData {
+        let age = Duration::from_secs(failure.unwrap_or_default());
+        let failure = failure.map(|_| PodStartFailure { kind: PodStartProblem::Image, message: String::new(), age });
+        let length = Duration::from_secs(10);
+        let back_off = back_off.then_some(CrashLoopBackOff { length, first_logged_ago: age, last_logged_ago: age });
+        ProbeData::TalosKubeletLog(KubeletLog { pod_failure: failure, back_off, last_exit: None })
+    }
+
+    #[test]
+    fn failure_is_kept_until_progress_pod_start_or_expiry() {
+        let failure_age = |facts: Vec<ProbeData>, at_s: u64| {
+            let mut failures = PodStartFailures::default();
+            facts.into_iter().zip(10..).for_each(|(facts, at_s)| failures.record(&observation(at_s, facts)));
+            failures.get(&"cp1".to_owned(), MonotonicTime(at_s * 1_000)).map(|(_, age)| age.as_secs())
+        };
+        let containers = |running| {
+            ProbeData::TalosContainers(vec![PodContainer {
+                name: APISERVER.to_owned(),
+                running,
+                ..PodContainer::default()
+            }])
+        };
+        assert_eq!(failure_age(vec![log(Some(5), false), log(None, false), containers(false)], 310), Some(305));
+        assert_eq!(failure_age(vec![log(Some(5), false)], 665), Some(660));
+        assert_eq!(failure_age(vec![log(Some(5), false)], 666), None);
+        assert_eq!(failure_age(vec![log(Some(5), false), log(None, true)], 20), None);
+        assert_eq!(failure_age(vec![log(Some(5), false), containers(true)], 20), None);
+    }
+}

@@ -1,0 +1,106 @@
+//! The result of looking up one probe of one target: whether it is configured, has a result, whether the result is
+//! fresh, and what it shows.
+
+use std::time::Duration;
+
+use crate::observation::{Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, UnknownCause};
+use crate::reason::{UnknownReason, reason};
+use crate::time::MonotonicTime;
+
+/// The state of one kind of probe of one target.
+#[derive(Clone, Copy, Debug)]
+pub enum ProbeLookup<'a> {
+    /// No configured source provides it.
+    NotConfigured,
+    /// The probe is configured, but has no result yet.
+    Missing,
+    /// The newest observation is too old.
+    Stale(Duration),
+    /// The newest observation, within its kind's `max_age`.
+    Fresh(&'a Observation),
+}
+
+impl<'a> ProbeLookup<'a> {
+    /// Returns the facts, if the target responded.
+    #[must_use]
+    pub fn facts(self) -> Option<&'a ProbeData> {
+        match self {
+            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Healthy(facts), .. }) => Some(facts),
+            _ => None,
+        }
+    }
+
+    /// Whether the target responded: with facts, or by rejecting defib's credential, which proves that it is running.
+    #[must_use]
+    pub fn is_alive(self) -> bool {
+        matches!(
+            self,
+            ProbeLookup::Fresh(Observation {
+                outcome: ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(UnknownCause::Unauthorized(_)),
+                ..
+            })
+        )
+    }
+
+    /// Whether the port accepts connections while defib has no credential to query it.
+    #[must_use]
+    pub fn is_listening(self) -> bool {
+        matches!(
+            self,
+            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unknown(UnknownCause::NoCredential), .. })
+        )
+    }
+
+    /// Whether anything at the target responded, at least its kernel.
+    #[must_use]
+    pub fn has_responded(self) -> bool {
+        matches!(self, ProbeLookup::Fresh(observation) if observation.outcome.has_responded())
+    }
+
+    /// Returns how long ago the request was sent. A machine that is short of resources responds late.
+    pub(crate) fn request_age(self, now: MonotonicTime) -> Duration {
+        match self {
+            ProbeLookup::Fresh(observation) => now.since(observation.sent_at),
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// The failure, if the target failed.
+    #[must_use]
+    pub fn failure(self) -> Option<&'a ProbeFailure> {
+        match self {
+            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unhealthy(failure), .. }) => Some(failure),
+            _ => None,
+        }
+    }
+
+    /// Whether the probe was proxied through the machine's Talos API. Talos waits for the proxied server, so a timeout
+    /// does not mean that Talos itself hangs.
+    #[must_use]
+    pub fn is_via_talos(self) -> bool {
+        matches!(self, ProbeLookup::Fresh(Observation { path: ProbePath::Talos, .. }))
+    }
+
+    /// Returns why nothing is known about the target, or `None` if it responded or failed.
+    #[must_use]
+    pub fn unknown_reason(self, probe: ProbeKind) -> Option<UnknownReason> {
+        match self {
+            ProbeLookup::NotConfigured => Some(UnknownReason::NotConfigured(probe)),
+            _ if self.is_listening() => Some(UnknownReason::NotConfigured(probe)),
+            ProbeLookup::Missing => Some(UnknownReason::NotObserved(probe)),
+            ProbeLookup::Stale(age) => Some(UnknownReason::Stale { probe, age }),
+            ProbeLookup::Fresh(Observation { outcome: ProbeOutcome::Unknown(cause), .. }) => {
+                Some(UnknownReason::ObserverSide { probe, cause: cause.clone() })
+            }
+            ProbeLookup::Fresh(_) => None,
+        }
+    }
+
+    /// Returns why this probe has no facts: nothing is known, or the target failed.
+    #[must_use]
+    pub fn no_facts_reason(self, probe: ProbeKind) -> UnknownReason {
+        let failed = || self.failure().cloned().map(|failure| UnknownReason::Failed { probe, failure });
+        let unexpected = || UnknownReason::MissingData(probe, reason!("answered with something else"));
+        self.unknown_reason(probe).or_else(failed).unwrap_or_else(unexpected)
+    }
+}

@@ -1,0 +1,262 @@
+//! Stores one cluster's observations: the latest of each kind, and the few facts derived from several observations,
+//! such as a pod's age and its container's last exit.
+//!
+//! Memory is bounded by the configuration: one entry per target and kind, and one history per node. Freshness is
+//! checked in `view`.
+
+mod changes;
+mod hosts;
+pub(crate) mod memory;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use self::changes::ChangeTracker;
+use crate::apiserver_exits::ApiserverExits;
+use crate::apiserver_failures::ApiserverFailures;
+use crate::etcd_access::EtcdAccessFailures;
+use crate::member_liveness::MemberLivenessTracker;
+use crate::membership::EtcdMembership;
+use crate::observation::{
+    APISERVER, ClusterApiState, MachineReplacement, NodeName, Observation, PodContainer, ProbeData, ProbeKind,
+    ProbeOutcome, ProbeTarget, VmState, VmStopInitiator,
+};
+use crate::pod_start_failures::PodStartFailures;
+use crate::time::{ClockReading, MonotonicTime};
+use crate::window::{CLOCK_JUMP, SampleWindows};
+
+/// The last Cluster API response stays valid for this long, because its objects may be stored in the cluster that is
+/// down.
+pub(crate) const CLUSTER_API_TTL: Duration = Duration::from_secs(3_600);
+
+/// The newest observations of one cluster.
+#[derive(Clone, Debug, Default)]
+pub struct ObservationStore {
+    /// By node, so that frequent look-ups need no [`ProbeTarget`].
+    pub(crate) nodes: BTreeMap<NodeName, BTreeMap<ProbeKind, Observation>>,
+    other_targets: BTreeMap<ProbeTarget, BTreeMap<ProbeKind, Observation>>,
+    pub(crate) pods: BTreeMap<NodeName, ApiserverPodState>,
+    /// The last known Cluster API state of each node, and when it was reported.
+    cluster_api: BTreeMap<NodeName, (ClusterApiState, MonotonicTime)>,
+    pub(crate) changes: ChangeTracker,
+    /// The last known Talos stage of each machine. A machine that is off cannot report how it shut down.
+    pub(crate) stages: BTreeMap<NodeName, String>,
+    /// The last known VM IDs. An operator needs them when the hypervisor does not respond.
+    pub(crate) vm_ids: BTreeMap<NodeName, u64>,
+    /// What an operator needs to know about the hypervisor hosts, even after they recover or stop responding.
+    pub(crate) hosts: hosts::HostHistory,
+    /// How the memory of each machine has changed.
+    pub(crate) memory: memory::MemoryHistories,
+    /// Evidence that etcd members are alive.
+    pub(crate) member_liveness: MemberLivenessTracker,
+    pub(crate) apiserver_failures: ApiserverFailures,
+    /// When each machine was last seen shutting down on purpose: according to its stage, or because an operator stopped
+    /// its VM.
+    pub(crate) intentional_shutdowns: BTreeMap<NodeName, MonotonicTime>,
+    /// The nodes whose virtual machine a task has destroyed, and which has not run since.
+    pub(crate) destroyed: BTreeSet<NodeName>,
+    pub(crate) own_clock: ClockJumpDetector,
+    /// Each node's last readable kernel log from before a failed read.
+    pub(crate) kernel_logs: BTreeMap<NodeName, Observation>,
+    /// The foreign machine that last responded at a node's address, and when.
+    pub(crate) foreign_machines: BTreeMap<NodeName, (String, MonotonicTime)>,
+    /// Values that need more than one observation.
+    pub windows: SampleWindows,
+    pub membership: EtcdMembership,
+    /// Why kubelets do not run their API servers' pods.
+    pub pod_errors: PodStartFailures,
+    /// Why API servers exited.
+    pub apiserver_exits: ApiserverExits,
+    /// API servers that cannot use etcd although it works.
+    pub etcd_access: EtcdAccessFailures,
+}
+
+/// Detects jumps of the wall clock on defib's host.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ClockJumpDetector {
+    last: Option<ClockReading>,
+    pub(crate) jumped_at: Option<MonotonicTime>,
+}
+
+impl ClockJumpDetector {
+    pub(crate) fn observe(&mut self, now: ClockReading) {
+        let expected = self.last.replace(now).map(|last| last.wall.after(now.mono.since(last.mono)));
+        if expected.is_some_and(|expected| Duration::from_millis(expected.0.abs_diff(now.wall.0)) >= CLOCK_JUMP) {
+            self.jumped_at = Some(now.mono);
+        }
+    }
+}
+
+/// The tracked state of a node's API server pod.
+#[derive(Clone, Debug)]
+pub struct ApiserverPodState {
+    /// The pod UIDs of the listed containers: usually one, and for a while also the previous one.
+    uids: BTreeSet<String>,
+    /// When defib first observed this pod.
+    pub since: MonotonicTime,
+    /// The container that was last seen running.
+    pub container_id: Option<String>,
+    /// When that container was first seen to have exited.
+    pub exited_at: Option<MonotonicTime>,
+}
+
+impl ObservationStore {
+    /// Records one observation, unless it was sent before the latest one of its kind.
+    pub fn observe(&mut self, observation: Observation) {
+        let known = self.latest(&observation.target, observation.kind);
+        if known.is_some_and(|known| known.sent_at > observation.sent_at) {
+            return;
+        }
+        let unchanged = known.is_some_and(|known| known.outcome == observation.outcome);
+        if let (false, ProbeTarget::Node(_, node), ProbeOutcome::Healthy(ProbeData::TalosContainers(containers))) =
+            (unchanged, &observation.target, &observation.outcome)
+        {
+            self.track_pod(node, containers, observation.finished_at);
+        }
+        if let (ProbeTarget::Node(_, node), ProbeOutcome::Healthy(facts)) = (&observation.target, &observation.outcome)
+        {
+            self.retain_facts(node, facts, observation.finished_at);
+        }
+        self.changes.observe(&observation, self.own_clock.last.unwrap_or_default(), &self.vm_ids);
+        self.member_liveness.record(&observation);
+        self.apiserver_failures.record(&observation);
+        self.hosts.observe(&observation);
+        self.memory.observe(&observation);
+        self.windows.observe(&observation);
+        self.pod_errors.record(&observation);
+        self.apiserver_exits.record(&observation);
+        let local_read = match &observation.target {
+            ProbeTarget::Node(_, node) => {
+                self.nodes.get(node).and_then(|kinds| kinds.get(&ProbeKind::EtcdReadLinearizable))
+            }
+            _ => None,
+        };
+        let etcd_serves = local_read.is_some_and(|result| {
+            matches!(result.outcome, ProbeOutcome::Healthy(_))
+                && observation.finished_at.since(result.finished_at) <= result.kind.max_age()
+        });
+        self.etcd_access.record(&observation, etcd_serves);
+        if !unchanged {
+            self.membership.record(&observation);
+        }
+        let kinds = match &observation.target {
+            ProbeTarget::Node(_, node) => match self.nodes.get_mut(node) {
+                Some(kinds) => kinds,
+                None => self.nodes.entry(node.clone()).or_default(),
+            },
+            target => match self.other_targets.get_mut(target) {
+                Some(kinds) => kinds,
+                None => self.other_targets.entry(target.clone()).or_default(),
+            },
+        };
+        let log_unreadable =
+            observation.kind == ProbeKind::TalosDmesg && !matches!(observation.outcome, ProbeOutcome::Healthy(_));
+        let previous = kinds.insert(observation.kind, observation);
+        let readable_log =
+            previous.filter(|previous| log_unreadable && matches!(previous.outcome, ProbeOutcome::Healthy(_)));
+        self.kernel_logs.extend(readable_log.and_then(|log| Some((log.target.node()?.clone(), log))));
+    }
+
+    /// Drops the observations of these kinds, which defib no longer probes.
+    pub fn forget(&mut self, kinds: &BTreeSet<ProbeKind>) {
+        for known in self.nodes.values_mut().chain(self.other_targets.values_mut()) {
+            known.retain(|kind, _| !kinds.contains(kind));
+        }
+        if kinds.contains(&ProbeKind::ClusterApi) {
+            self.cluster_api.clear();
+        }
+    }
+
+    /// Returns a node's unexpired Cluster API state and its age.
+    pub(crate) fn cluster_api_state(
+        &self,
+        node: &NodeName,
+        now: MonotonicTime,
+    ) -> Option<(&ClusterApiState, Duration)> {
+        self.cluster_api.get(node).map(|(state, at)| (state, now.since(*at))).filter(|(_, age)| *age < CLUSTER_API_TTL)
+    }
+
+    /// Stores the facts that remain relevant after the node stops reporting them.
+    fn retain_facts(&mut self, node: &NodeName, facts: &ProbeData, at: MonotonicTime) {
+        match facts {
+            ProbeData::TalosStage(stage) => {
+                if self.stages.get(node) != Some(stage) {
+                    self.stages.insert(node.clone(), stage.clone());
+                }
+                if !["running", "booting"].contains(&stage.as_str()) {
+                    self.intentional_shutdowns.insert(node.clone(), at);
+                }
+            }
+            // Talos stops etcd first when it takes the machine down.
+            ProbeData::TalosServices(services)
+                if services.service("etcd").is_some_and(|etcd| etcd.state == "Stopping") =>
+            {
+                self.intentional_shutdowns.insert(node.clone(), at);
+            }
+            ProbeData::HypervisorVm(vm) => {
+                if self.vm_ids.get(node) != Some(&vm.id) {
+                    self.vm_ids.insert(node.clone(), vm.id);
+                }
+                if matches!(vm.stopped_by, Some(VmStopInitiator::User(_) | VmStopInitiator::HaManager))
+                    || vm.is_being_restarted()
+                {
+                    self.intentional_shutdowns.insert(node.clone(), at);
+                }
+                if vm.is_being_destroyed() {
+                    self.destroyed.insert(node.clone());
+                } else if vm.state == VmState::Running {
+                    self.destroyed.remove(node);
+                }
+            }
+            ProbeData::ClusterApi(state) => {
+                let deleted = state.unlisted && self.cluster_api.get(node).is_some_and(|(known, _)| known.is_removed());
+                let replaced = if deleted { Some(MachineReplacement::Deleted) } else { state.replacement };
+                self.cluster_api.insert(node.clone(), (ClusterApiState { replacement: replaced, ..state.clone() }, at));
+            }
+            ProbeData::TalosIdentity(identity) if !identity.matches_node(node) => {
+                self.foreign_machines.insert(node.clone(), (identity.host_name.clone(), at));
+            }
+            _ => {}
+        }
+    }
+
+    fn track_pod(&mut self, node: &NodeName, containers: &[PodContainer], at: MonotonicTime) {
+        let apiservers = || containers.iter().filter(|container| container.name == APISERVER);
+        let running = apiservers().find(|container| container.running);
+        let is_set = |uid: &String| !uid.is_empty();
+        let uids: BTreeSet<String> = apiservers().map(|container| container.pod_uid.clone()).filter(is_set).collect();
+        if !uids.is_empty() {
+            let new_pod = |since| ApiserverPodState { uids: uids.clone(), since, container_id: None, exited_at: None };
+            let pod = self.pods.entry(node.clone()).or_insert_with(|| new_pod(at));
+            // A new UID means a new pod, wherever it is in the list.
+            if !uids.is_subset(&pod.uids) {
+                *pod = new_pod(at);
+            }
+            pod.uids = uids;
+        }
+        // Talos does not list the containers of a removed sandbox, so an unlisted container has exited too.
+        let Some(pod) = self.pods.get_mut(node) else { return };
+        match running {
+            Some(running) => pod.container_id = Some(running.id.clone()),
+            None if pod.container_id.is_some() => {
+                pod.container_id = None;
+                pod.exited_at = Some(at);
+            }
+            None => {}
+        }
+    }
+
+    /// The newest observation of a kind, whatever its age.
+    #[must_use]
+    pub fn latest(&self, target: &ProbeTarget, kind: ProbeKind) -> Option<&Observation> {
+        match target {
+            ProbeTarget::Node(_, node) => self.nodes.get(node)?.get(&kind),
+            other_target => self.other_targets.get(other_target)?.get(&kind),
+        }
+    }
+
+    /// Iterates over the latest observations, in order.
+    pub fn iter(&self) -> impl Iterator<Item = &Observation> {
+        self.nodes.values().chain(self.other_targets.values()).flat_map(BTreeMap::values)
+    }
+}

@@ -1,0 +1,242 @@
+//! Detects changes in a cluster by comparing each probe result with the previous one, and records defib's own actions.
+//!
+//! Memory is bounded: [`MAX_CHANGES`] changes, and the last result of each node and host. The first version and the
+//! first member list are not changes. Changes made while defib was not running are detected only if a log still
+//! contains them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::action::Action;
+use crate::observation::{
+    ChangeKind, ClusterChange, EtcdMember, EtcdMembers, HypervisorHost, NewWorkloads, NodeName, Observation, ProbeData,
+    ProbeOutcome, StartedHostTask,
+};
+use crate::record::JournalRecord;
+use crate::time::{ClockReading, MonotonicTime, UnixMs};
+
+const MAX_CHANGES: usize = 64;
+/// Talos derives a kernel log line's time from the boot time, so two readings of one line may differ by this much.
+const LOG_TIME_TOLERANCE: Duration = Duration::from_secs(5);
+/// The components whose versions are compared.
+const COMPONENTS: [&str; 3] = ["Talos", "Kubernetes", "etcd"];
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ChangeTracker {
+    /// In the order in which defib noticed them.
+    history: Arc<[ClusterChange]>,
+    /// The changes that are not yet in the journal.
+    pending: Vec<ClusterChange>,
+    nodes: BTreeMap<NodeName, NodeBaseline>,
+    /// The newest tasks of each node's host, by the host's name.
+    tasks: BTreeMap<String, Vec<StartedHostTask>>,
+    /// The members already recorded as joined (`true`) or left. Every other member reports the same event later.
+    member_events: VecDeque<(u64, bool)>,
+}
+
+/// A node's last probe results, and their times.
+#[derive(Clone, Debug, Default)]
+struct NodeBaseline {
+    /// In the order of [`COMPONENTS`].
+    versions: [(String, MonotonicTime); 3],
+    members: (EtcdMembers, MonotonicTime),
+    configured_at: Option<UnixMs>,
+}
+
+/// The observation in which a change was detected.
+#[derive(Clone, Copy)]
+struct ChangeSource<'a> {
+    node: &'a NodeName,
+    sent: MonotonicTime,
+    now: ClockReading,
+}
+
+/// A change that happened between `since` and now.
+fn change_between(
+    since: MonotonicTime,
+    now: ClockReading,
+    kind: ChangeKind,
+    node: Option<&NodeName>,
+    text: String,
+) -> ClusterChange {
+    ClusterChange {
+        kind,
+        node: node.cloned(),
+        earliest: now.wall.before(now.mono.since(since)),
+        latest: now.wall,
+        text,
+    }
+}
+
+/// A change at a time reported by another clock; `None` if it is too old to matter.
+fn change_at(
+    at: UnixMs,
+    now: ClockReading,
+    kind: ChangeKind,
+    node: Option<&NodeName>,
+    text: String,
+) -> Option<ClusterChange> {
+    let at = at.min(now.wall);
+    Some(ClusterChange { kind, node: node.cloned(), earliest: at, latest: at, text })
+        .filter(|change| change.may_precede(now.wall))
+}
+
+impl ChangeTracker {
+    /// Compares one observation with the previous one. `vm_ids` maps nodes to their VM IDs.
+    pub(super) fn observe(&mut self, observation: &Observation, now: ClockReading, vm_ids: &BTreeMap<NodeName, u64>) {
+        let ProbeOutcome::Healthy(facts) = &observation.outcome else { return };
+        if let ProbeData::EtcdWorkloads(workloads) = facts {
+            self.observe_workloads(workloads, observation.sent_at, now);
+        }
+        let Some(node) = observation.target.node() else { return };
+        if !self.nodes.contains_key(node) {
+            self.nodes.insert(node.clone(), NodeBaseline::default());
+        }
+        let source = ChangeSource { node, sent: observation.sent_at, now };
+        match facts {
+            ProbeData::TalosServices(services) => self.observe_version(source, 0, &services.version),
+            ProbeData::ApiserverVersion(version) => self.observe_version(source, 1, version),
+            ProbeData::EtcdStatus(status) => self.observe_version(source, 2, &status.version),
+            ProbeData::EtcdMembers(list) if !list.members.is_empty() => self.observe_members(source, list),
+            ProbeData::TalosDmesg(log) => {
+                log.configured_at.into_iter().for_each(|at| self.observe_configuration(source, at))
+            }
+            ProbeData::HypervisorHost(host) if !host.recent_tasks.is_empty() => self.observe_tasks(host, now, vm_ids),
+            _ => {}
+        }
+    }
+
+    fn observe_workloads(&mut self, added: &NewWorkloads, sent: MonotonicTime, now: ClockReading) {
+        if added.names.is_empty() {
+            return;
+        }
+        let more = if added.more > 0 { format!(" and {} more", added.more) } else { String::new() };
+        let text = format!("new {}{more}", added.names.join(", "));
+        self.pending.push(change_between(sent - added.within, now, ChangeKind::Workloads, None, text));
+    }
+
+    fn observe_version(
+        &mut self,
+        ChangeSource { node, sent, now }: ChangeSource<'_>,
+        component: usize,
+        observe_version: &str,
+    ) {
+        let last = self.nodes.get_mut(node).and_then(|last| last.versions.get_mut(component));
+        let Some(((known, since), component)) =
+            last.zip(COMPONENTS.get(component)).filter(|_| !observe_version.is_empty())
+        else {
+            return;
+        };
+        if known != observe_version {
+            if !known.is_empty() {
+                let text = format!("{component} on {node} went from {known} to {observe_version}");
+                self.pending.push(change_between(*since, now, ChangeKind::Version, Some(node), text));
+            }
+            observe_version.clone_into(known);
+        }
+        *since = sent;
+    }
+
+    /// Compares a list with the same member's previous list, because the list of a partitioned member does not change.
+    fn observe_members(&mut self, ChangeSource { node, sent, now }: ChangeSource<'_>, list: &EtcdMembers) {
+        let Some((known, last_seen)) = self.nodes.get_mut(node).map(|last| &mut last.members) else { return };
+        let since = std::mem::replace(last_seen, sent);
+        if known == list {
+            return;
+        }
+        let before = std::mem::replace(known, list.clone());
+        if before.members.is_empty() || before.cluster_id != list.cluster_id {
+            return;
+        }
+        for (from, to, joined) in [(&before, list, false), (list, &before, true)] {
+            for member in
+                from.members.iter().filter(|member| to.members.iter().all(|candidate| candidate.id != member.id))
+            {
+                if self.member_events.contains(&(member.id, joined)) {
+                    continue;
+                }
+                self.member_events.truncate(MAX_CHANGES);
+                self.member_events.push_front((member.id, joined));
+                let text = format!("{} {} etcd", describe_member(member), if joined { "joined" } else { "left" });
+                self.pending.push(change_between(since, now, ChangeKind::Member, None, text));
+            }
+        }
+    }
+
+    fn observe_configuration(&mut self, ChangeSource { node, now, .. }: ChangeSource<'_>, at: UnixMs) {
+        let Some(last) = self.nodes.get_mut(node) else { return };
+        if last.configured_at.replace(at).is_none_or(|known| at.since(known) > LOG_TIME_TOLERANCE) {
+            let text = format!("a machine configuration was applied to {node}");
+            self.pending.extend(change_at(at, now, ChangeKind::Configuration, Some(node), text));
+        }
+    }
+
+    fn observe_tasks(&mut self, host: &HypervisorHost, now: ClockReading, vm_ids: &BTreeMap<NodeName, u64>) {
+        if self.tasks.get(&host.name) == Some(&host.recent_tasks) {
+            return;
+        }
+        if self.tasks.len() >= MAX_CHANGES {
+            self.tasks.clear();
+        }
+        let known = self.tasks.insert(host.name.clone(), host.recent_tasks.clone()).unwrap_or_default();
+        // The nodes of one host may deliver its task lists out of order.
+        let newest = known.iter().map(|task| task.started_at).max();
+        for task in
+            host.recent_tasks.iter().rev().filter(|task| Some(task.started_at) >= newest && !known.contains(task))
+        {
+            let node = vm_ids.iter().find(|(_, id)| Some(**id) == task.guest).map(|(node, _)| node);
+            let guest = task.guest.map_or_else(String::new, |id| format!(" for guest {id}"));
+            let text = format!("{} began the task {}{guest} on {}", task.user, task.kind, host.name);
+            self.pending.extend(change_at(task.started_at, now, ChangeKind::Task, node, text));
+        }
+    }
+
+    /// Appends the pending changes to the journal `records`, and extracts defib's own actions from those records.
+    /// `fault_since` is when the current fault began.
+    pub(crate) fn flush(&mut self, records: &mut Vec<JournalRecord>, fault_since: Option<UnixMs>, now: ClockReading) {
+        let action_change = |record: &JournalRecord| match record {
+            JournalRecord::Outcome { action, outcome, .. } if !outcome.changed_nothing() => {
+                let text = format!("defib ran {action}");
+                let only_logs = action.starts_with(&Action::CollectEvidence.to_string());
+                (!only_logs).then(|| change_between(now.mono, now, ChangeKind::Action, None, text))
+            }
+            _ => None,
+        };
+        let actions: Vec<ClusterChange> = records.iter().filter_map(action_change).collect();
+        if actions.is_empty() && self.pending.is_empty() {
+            return;
+        }
+        let mut history = self.history.to_vec();
+        let fault_since = fault_since.unwrap_or(now.wall);
+        for change in self.pending.drain(..).chain(actions) {
+            if history.contains(&change) {
+                continue;
+            }
+            // Actions have their own journal rows.
+            records.extend((change.kind != ChangeKind::Action).then(|| JournalRecord::Changed(change.clone())));
+            if history.len() == MAX_CHANGES {
+                // Keep the changes that preceded a fault, however many occur during it.
+                history.remove(history.iter().position(|older| !older.may_precede(fault_since)).unwrap_or(0));
+            }
+            history.push(change);
+        }
+        self.history = history.into();
+    }
+
+    pub(crate) fn history(&self) -> Arc<[ClusterChange]> {
+        Arc::clone(&self.history)
+    }
+}
+
+/// A member has no name until it has started.
+fn describe_member(member: &EtcdMember) -> String {
+    match (member.name.as_str(), member.peer_urls.first()) {
+        ("", Some(url)) => format!("a member at {url}"),
+        ("", None) => format!("the member {:x}", member.id),
+        (name, _) => format!("the member {name}"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

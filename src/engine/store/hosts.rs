@@ -1,0 +1,53 @@
+//! Remembers what an operator needs to know about the nodes' hypervisor hosts: the name of a host that no longer
+//! responds, and which guests loaded a host that has since recovered.
+//!
+//! Memory is bounded: one name and one observation per node.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::observation::{HypervisorHost, NodeName, Observation, ProbeData, ProbeOutcome};
+use crate::time::MonotonicTime;
+
+/// A host that uses this much of its CPU is busy: `host-busy` clears below that by default.
+const BUSY_CPU_PERCENT: f64 = 75.0;
+/// How long the guests that made a host busy are remembered.
+const BUSY_SNAPSHOT_TTL: Duration = Duration::from_secs(3_600);
+
+/// The hypervisor hosts, by node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HostHistory {
+    /// The last known host of each node.
+    pub(crate) names: BTreeMap<NodeName, String>,
+    /// The last time the host was busy with a guest that may be limited.
+    busy: BTreeMap<NodeName, (MonotonicTime, HypervisorHost)>,
+}
+
+impl HostHistory {
+    /// Records one observation. The caller must pass observations in order.
+    pub(crate) fn observe(&mut self, observation: &Observation) {
+        let (Some(node), ProbeOutcome::Healthy(facts)) = (observation.target.node(), &observation.outcome) else {
+            return;
+        };
+        let name = match facts {
+            ProbeData::HypervisorVm(vm) => &vm.host,
+            ProbeData::HypervisorHost(host) => {
+                if host.cpu_percent >= Some(BUSY_CPU_PERCENT) && host.guests.iter().any(|guest| guest.can_be_limited) {
+                    self.busy.insert(node.clone(), (observation.finished_at, (**host).clone()));
+                }
+                &host.name
+            }
+            _ => return,
+        };
+        if !name.is_empty() && self.names.get(node) != Some(name) {
+            self.names.insert(node.clone(), name.clone());
+        }
+    }
+
+    /// Returns the node's host as it was when last busy; `None` if it was not busy recently or the node has migrated
+    /// since.
+    pub(crate) fn last_busy_snapshot(&self, node: &NodeName, now: MonotonicTime) -> Option<&HypervisorHost> {
+        let (at, host) = self.busy.get(node)?;
+        (now.since(*at) < BUSY_SNAPSHOT_TTL && self.names.get(node) == Some(&host.name)).then_some(host)
+    }
+}

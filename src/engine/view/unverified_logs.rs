@@ -1,0 +1,46 @@
+//! Kernel log lines that a machine sent to defib, used while the Talos API does not return the kernel log.
+//!
+//! Anybody on the network can send such a line. An ordinary view therefore omits them: a caller must request them
+//! explicitly, and may use them only to name a cause or to block an action.
+
+use super::{ClusterView, ProbeLookup};
+use crate::observation::{NodeName, Observation, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget};
+
+impl<'a> ClusterView<'a> {
+    /// Calls `read` with a view in which the lines sent from this node's address substitute for its kernel log. Returns
+    /// `None` if the lines show nothing, or if Talos returns the log itself or has not been probed yet.
+    pub(crate) fn with_unverified_log<T>(
+        &self,
+        node: &NodeName,
+        read: impl FnOnce(&ClusterView<'_>) -> Option<T>,
+    ) -> Option<T> {
+        let talos_log = self.lookup_node(node, ProbeKind::TalosDmesg);
+        if talos_log.facts().is_some()
+            || matches!(talos_log, ProbeLookup::Missing)
+            || !self.settings.enabled_probes.contains(&ProbeKind::Logs)
+        {
+            return None;
+        }
+        let ProbeLookup::Fresh(Observation {
+            outcome: ProbeOutcome::Healthy(ProbeData::Logs(logs)),
+            path,
+            sent_at: sent,
+            finished_at: at,
+            ..
+        }) = self.lookup(&ProbeTarget::Local(self.cluster.clone()), ProbeKind::Logs)
+        else {
+            return None;
+        };
+        let outcome = ProbeOutcome::Healthy(ProbeData::TalosDmesg(logs.kernel.get(node)?.clone()));
+        let (target, kind) = (self.node_target(node), ProbeKind::TalosDmesg);
+        read(&ClusterView {
+            unverified_log: Some(&Observation { target, path: *path, kind, sent_at: *sent, finished_at: *at, outcome }),
+            ..*self
+        })
+    }
+
+    /// Returns the received lines that substitute for this probe of this node, if any.
+    pub(super) fn unverified_log_for(&self, node: &NodeName, kind: ProbeKind) -> Option<&'a Observation> {
+        self.unverified_log.filter(|observation| observation.kind == kind && observation.target.node() == Some(node))
+    }
+}
