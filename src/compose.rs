@@ -11,7 +11,7 @@ use defib_engine::proof::PlaybookProof;
 use defib_engine::settings::ClusterSettings;
 
 use crate::api::Watched;
-use crate::config::{self, Armed, Cluster, Config};
+use crate::config::{self, AllowedPlaybook, ClusterConfig, Config};
 use crate::playbook;
 use crate::yaml::{YamlErrors, YamlReader};
 
@@ -23,13 +23,13 @@ pub fn read(
     file: &Path,
     load: impl FnOnce(Option<&Path>) -> Result<Vec<Playbook>, YamlErrors>,
 ) -> Result<(Config, Vec<Playbook>), YamlErrors> {
-    let text = config::text(file)?;
-    let draft = config::Draft::new(file, &text);
+    let text = config::read_config_text(file)?;
+    let draft = config::ParsedConfig::new(file, &text);
     let playbooks = load(folder(&draft));
     if let Ok(playbooks) = &playbooks {
-        draft.armed.iter().for_each(|armed| link(&draft.walk, armed, playbooks));
+        draft.allowed.iter().for_each(|armed| link(&draft.walk, armed, playbooks));
     }
-    match (draft.end(), playbooks) {
+    match (draft.finish(), playbooks) {
         (Ok(config), Ok(playbooks)) => Ok((config, playbooks)),
         (Ok(_), Err(problems)) | (Err(problems), Ok(_)) => Err(problems),
         (Err(mut problems), Err(others)) => {
@@ -41,18 +41,18 @@ pub fn read(
 
 /// The folder of the operator's own playbooks. If it cannot be read, that is a problem at its place in the
 /// configuration, and it counts as empty. So the allowed playbooks are still checked.
-fn folder<'a>(draft: &'a config::Draft<'_>) -> Option<&'a Path> {
-    let folder = draft.config.as_ref()?.playbooks.as_deref()?;
+fn folder<'a>(draft: &'a config::ParsedConfig<'_>) -> Option<&'a Path> {
+    let folder = draft.config.as_ref()?.playbooks_dir.as_deref()?;
     let Err(error) = std::fs::read_dir(folder) else { return Some(folder) };
     let text = format!("the folder {} cannot be read: {error}", folder.display());
-    draft.walk.error(draft.playbooks?, text);
+    draft.walk.error(draft.playbooks_position?, text);
     None
 }
 
 /// An allowed playbook must exist, must be one that may be allowed, and must fit the cluster's thresholds, so that its
 /// result can be verified.
-fn link(walk: &YamlReader<'_>, armed: &Armed, playbooks: &[Playbook]) {
-    let Armed { playbook: name, place, thresholds } = armed;
+fn link(walk: &YamlReader<'_>, armed: &AllowedPlaybook, playbooks: &[Playbook]) {
+    let AllowedPlaybook { playbook: name, position: place, thresholds } = armed;
     let find = |name: &str| playbooks.iter().find(|playbook| playbook.name == name);
     let names = playbooks.iter().map(|playbook| playbook.name.as_str());
     let Some(playbook) = walk.keyword(*place, name, "playbook", find, names) else { return };
@@ -60,7 +60,7 @@ fn link(walk: &YamlReader<'_>, armed: &Armed, playbooks: &[Playbook]) {
         let text = format!("{name} erases what a machine keeps: it cannot be armed, only asked for (defib recover)");
         walk.error(*place, text);
     }
-    if let Some(why) = playbook::too_short(&playbook.steps, &playbook.verify, thresholds) {
+    if let Some(why) = playbook::verify_timeout_error(&playbook.steps, &playbook.verify, thresholds) {
         walk.error(*place, format!("{name} could never be verified: {why}"));
     }
 }
@@ -68,9 +68,9 @@ fn link(walk: &YamlReader<'_>, armed: &Armed, playbooks: &[Playbook]) {
 /// The engine's settings from a configuration and its playbooks.
 #[must_use]
 pub fn settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettings {
-    let cluster = |cluster: &Cluster| ClusterSettings {
+    let cluster = |cluster: &ClusterConfig| ClusterSettings {
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
-        enabled_probes: cluster.sources().map(|spec| spec.kind).collect(),
+        enabled_probes: cluster.enabled_probes().map(|spec| spec.kind).collect(),
         allowed_playbooks: armed(cluster, &playbooks).map(|playbook| playbook.name.clone()).collect(),
         disallowed_reasons: in_vain(cluster, &playbooks).collect(),
         maintenance_windows: cluster.maintenance.clone(),
@@ -80,9 +80,9 @@ pub fn settings(config: &Config, playbooks: Vec<Playbook>) -> FleetSettings {
     FleetSettings {
         mode: config.mode,
         clusters: config.clusters.iter().map(|one| (one.name.clone(), cluster(one))).collect(),
-        network_checks: config.canaries.iter().map(ToString::to_string).collect(),
+        network_checks: config.network_checks.iter().map(ToString::to_string).collect(),
         playbooks,
-        disruption_limits: config.disruptive,
+        disruption_limits: config.disruptive_limits,
         one_shot: false,
         guards: GuardSet::default(),
     }
@@ -101,37 +101,39 @@ enum Refusal<'a> {
 
 /// The playbooks that a cluster lists, each with the reason if it does not run by itself.
 fn listed<'a>(
-    cluster: &'a Cluster,
+    cluster: &'a ClusterConfig,
     playbooks: &'a [Playbook],
 ) -> impl Iterator<Item = (&'a Playbook, Option<Refusal<'a>>)> {
-    let is_listed = |one: &&Playbook| cluster.arm.contains(&one.name) || cluster.arm_unproven.contains(&one.name);
-    let refusal = |one: &'a Playbook| match playbook::preferred(playbooks, one) {
+    let is_listed =
+        |one: &&Playbook| cluster.allowed_playbooks.contains(&one.name) || cluster.allowed_unproven.contains(&one.name);
+    let refusal = |one: &'a Playbook| match playbook::superseded_by(playbooks, one) {
         _ if one.uses_hypervisor() && !may_order(cluster) => Some(Refusal::NoToken),
         Some(own) => Some(Refusal::StepsBack(own)),
-        None => (one.proof == PlaybookProof::Unproven && cluster.arm.contains(&one.name)).then_some(Refusal::Unproven),
+        None => (one.proof == PlaybookProof::Unproven && cluster.allowed_playbooks.contains(&one.name))
+            .then_some(Refusal::Unproven),
     };
     playbooks.iter().filter(is_listed).map(move |one| (one, refusal(one)))
 }
 
 /// The playbooks that may run by themselves. `playbooks` are all that are loaded.
-pub fn armed<'a>(cluster: &'a Cluster, playbooks: &'a [Playbook]) -> impl Iterator<Item = &'a Playbook> {
+pub fn armed<'a>(cluster: &'a ClusterConfig, playbooks: &'a [Playbook]) -> impl Iterator<Item = &'a Playbook> {
     listed(cluster, playbooks).filter_map(|(playbook, refusal)| refusal.is_none().then_some(playbook))
 }
 
 /// The configuration has a token that may act on the virtual machines of the nodes.
-fn may_order(cluster: &Cluster) -> bool {
-    cluster.hypervisor.as_ref().is_some_and(|beneath| beneath.proxmox.act.is_some())
+fn may_order(cluster: &ClusterConfig) -> bool {
+    cluster.hypervisor.as_ref().is_some_and(|beneath| beneath.proxmox.write_token.is_some())
 }
 
 /// Warnings about a configuration and its playbooks that are otherwise valid. It looks into their folders.
 #[must_use]
 pub fn warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
     let mut told = not_armed(config, playbooks);
-    told.extend(playbooks.iter().filter_map(playbook::outdated));
+    told.extend(playbooks.iter().filter_map(playbook::deprecation_warning));
     told.extend(stepping_back(playbooks));
-    told.extend(config.playbooks.as_deref().and_then(playbook::skipped));
-    told.extend(config.doubts());
-    told.extend(crate::journal::two_journals(&config.journal));
+    told.extend(config.playbooks_dir.as_deref().and_then(playbook::skipped_files_warning));
+    told.extend(config.warnings());
+    told.extend(crate::journal::two_journals(&config.journal_dir));
     told
 }
 
@@ -144,7 +146,7 @@ pub fn not_armed(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
 }
 
 /// The same for one cluster.
-fn in_vain<'a>(cluster: &'a Cluster, playbooks: &'a [Playbook]) -> impl Iterator<Item = String> {
+fn in_vain<'a>(cluster: &'a ClusterConfig, playbooks: &'a [Playbook]) -> impl Iterator<Item = String> {
     listed(cluster, playbooks).filter_map(|(Playbook { name, proof, .. }, refusal)| {
         let why = match refusal? {
             Refusal::NoToken => {
@@ -162,7 +164,7 @@ fn in_vain<'a>(cluster: &'a Cluster, playbooks: &'a [Playbook]) -> impl Iterator
 /// A warning for each shipped playbook that steps back for one of the operator's.
 pub fn stepping_back(playbooks: &[Playbook]) -> impl Iterator<Item = String> {
     playbooks.iter().filter_map(|shipped| {
-        let (name, own) = (&shipped.name, &playbook::preferred(playbooks, shipped)?.name);
+        let (name, own) = (&shipped.name, &playbook::superseded_by(playbooks, shipped)?.name);
         Some(format!(
             "{own} and {name} both answer {}, so the shipped {name} steps back: defib never starts it by itself. To \
              use both, make one the other's `on-failure`",
@@ -175,13 +177,13 @@ pub fn stepping_back(playbooks: &[Playbook]) -> impl Iterator<Item = String> {
 /// because these keys are right then.
 #[must_use]
 pub fn corrections(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
-    let correction = |cluster: &Cluster| {
+    let correction = |cluster: &ClusterConfig| {
         let (mut arm, mut unproven, mut wrong) = (Vec::new(), Vec::new(), false);
         for (Playbook { name, .. }, refusal) in listed(cluster, playbooks) {
             wrong |= matches!(refusal, Some(Refusal::StepsBack(_) | Refusal::Unproven));
             match refusal {
                 Some(Refusal::StepsBack(_)) => {}
-                None | Some(Refusal::NoToken) if cluster.arm.contains(name) => arm.push(name.as_str()),
+                None | Some(Refusal::NoToken) if cluster.allowed_playbooks.contains(name) => arm.push(name.as_str()),
                 _ => unproven.push(name.as_str()),
             }
         }
@@ -193,7 +195,7 @@ pub fn corrections(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
 
 /// The description of a configured cluster, without its playbooks. `beside`: there are several clusters.
 #[must_use]
-pub(crate) fn watched(cluster: &Cluster, beside: bool) -> Watched {
+pub(crate) fn watched(cluster: &ClusterConfig, beside: bool) -> Watched {
     Watched {
         name: cluster.name.clone(),
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
@@ -204,7 +206,7 @@ pub(crate) fn watched(cluster: &Cluster, beside: bool) -> Watched {
             .map(|node| SocketAddr::new(node.address, cluster.ports.apiserver).to_string())
             .collect(),
         vip: cluster.vip.as_ref().map(ToString::to_string),
-        talos: cluster.gives(ProbeRequirement::Talos),
+        talos: cluster.satisfies(ProbeRequirement::Talos),
         armed: Vec::new(),
         beside,
         owner: cluster.owner.clone(),
@@ -233,7 +235,7 @@ mod tests {
         }
         let file = folder.path().join("defib.yaml");
         std::fs::write(&file, format!("playbooks: mine\n{CLUSTER}{lines}\n")).unwrap();
-        let load = |folder: Option<&Path>| playbook::load(playbook::SHIPPED, folder);
+        let load = |folder: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, folder);
         let (config, playbooks) = read(&file, load).unwrap();
         let names = armed(&config.clusters[0], &playbooks).map(|one| one.name.clone()).collect();
         (names, not_armed(&config, &playbooks))
@@ -246,7 +248,8 @@ mod tests {
         std::fs::write(&file, include_str!("../deploy/defib.example.yaml")).unwrap();
         // The example names a folder of playbooks that the reader must create.
         std::fs::create_dir(folder.path().join("playbooks")).unwrap();
-        let (config, playbooks) = read(&file, |own| crate::playbook::load(crate::playbook::SHIPPED, own)).unwrap();
+        let (config, playbooks) =
+            read(&file, |own| crate::playbook::load_playbooks(crate::playbook::BUILTIN_PLAYBOOKS, own)).unwrap();
         assert_eq!(warnings(&config, &playbooks), [""; 0]);
     }
 
@@ -276,7 +279,7 @@ mod tests {
 
     #[test]
     fn a_proof_belongs_to_what_a_playbook_says_and_not_to_its_name() {
-        let shipped = playbook::shipped("restart-kubelet").unwrap();
+        let shipped = playbook::builtin_text("restart-kubelet").unwrap();
         let arm = "    arm: [restart-kubelet]";
         let commented = format!("# Ours.\n{shipped}\n");
         assert_eq!(arms(arm, &[("restart-kubelet", &commented)]).0, ["restart-kubelet"]);
@@ -291,7 +294,7 @@ mod tests {
         assert_eq!(armed, ["restart-kubelet", "keep"]);
         assert_eq!(told, ["lab: defib will not run restart-apiserver by itself: it steps back for your playbook keep"]);
         // A level that has lost the one before it must not become the first.
-        let alone = playbook::shipped("restart-kubelet").unwrap().replace("on-failure: reboot-unrevived", "");
+        let alone = playbook::builtin_text("restart-kubelet").unwrap().replace("on-failure: reboot-unrevived", "");
         let (armed, _) = arms("    arm-unproven: [restart-kubelet, reboot-unrevived]", &[("restart-kubelet", &alone)]);
         assert_eq!(armed, ["restart-kubelet"]);
     }
@@ -301,7 +304,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("defib.yaml");
         std::fs::write(&file, with("    arm: [restart-kubelet, replace-removed-member]")).unwrap();
-        let shown = read(&file, |given| playbook::load(playbook::SHIPPED, given)).unwrap_err();
+        let shown = read(&file, |given| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, given)).unwrap_err();
         assert_eq!(shown.0.len(), 1);
         let text = &shown.0[0].message;
         assert!(text.starts_with("replace-removed-member erases") && text.contains("cannot be armed"), "{shown}");
@@ -315,27 +318,31 @@ mod tests {
         std::fs::write(&file, with("    arm: [restart-kubelett]\nplaybooks: mine")).unwrap();
         let load = |given: Option<&Path>| {
             assert_eq!(given, Some(folder.path().join("mine").as_path()));
-            playbook::load(playbook::SHIPPED, None)
+            playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None)
         };
         let shown = read(&file, load).unwrap_err();
         assert_eq!(shown.0.len(), 1);
         assert!(shown.0[0].message.ends_with("; did you mean \"restart-kubelet\""), "{shown}");
         // All mistakes are reported at once, each with its line: the folder, the mode, and the unknown playbook.
         std::fs::write(&file, with("    arm: [restart-kubelett]\nplaybooks: gone\nmode: atc")).unwrap();
-        let shown = read(&file, |given| playbook::load(playbook::SHIPPED, given)).unwrap_err();
+        let shown = read(&file, |given| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, given)).unwrap_err();
         let lines: Vec<usize> = shown.0.iter().map(|problem| problem.line).collect();
         assert_eq!(lines, [4, 5, 6], "{shown}");
         assert!(shown.0[1].message.contains("gone cannot be read"), "{shown}");
         std::fs::write(&file, with("    arm: [restart-kubelet]")).unwrap();
-        let (config, playbooks) = read(&file, |given| playbook::load(playbook::SHIPPED, given)).unwrap();
-        assert_eq!((config.clusters[0].arm[0].as_str(), playbooks.len()), ("restart-kubelet", playbook::SHIPPED.len()));
+        let (config, playbooks) =
+            read(&file, |given| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, given)).unwrap();
+        assert_eq!(
+            (config.clusters[0].allowed_playbooks[0].as_str(), playbooks.len()),
+            ("restart-kubelet", playbook::BUILTIN_PLAYBOOKS.len())
+        );
     }
 
     #[test]
     fn a_wait_that_no_armed_playbook_could_be_verified_in_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("defib.yaml");
-        let load = |given: Option<&Path>| playbook::load(playbook::SHIPPED, given);
+        let load = |given: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, given);
         std::fs::write(
             &file,
             with("    arm: [restart-kubelet]\n    thresholds: { apiserver-down: { closes-after: 30m } }"),

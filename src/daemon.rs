@@ -161,7 +161,7 @@ pub async fn run(
     let lifelines = Lifelines::start(&config.clusters, routes).map_err(DaemonError::Lifelines)?;
     let listener =
         web::bind(config.listen).await.map_err(|source| DaemonError::Listen { address: config.listen, source })?;
-    let mut listening = Listening::new(listener, recorder, &config.names).map_err(DaemonError::Token)?;
+    let mut listening = Listening::new(listener, recorder, &config.host_names).map_err(DaemonError::Token)?;
     listening.metrics_listen.clone_from(&config.metrics_listen);
     round(config, playbooks, print, kept, (lifelines, Some(listening)), ends).await
 }
@@ -204,10 +204,10 @@ async fn round(
     }
     let settings = compose::settings(&config, playbooks.clone());
     let lasts = listening.is_some();
-    let returned = own::journal_returns(without_journal.as_ref().map(|_| config.journal.clone()), clock);
+    let returned = own::journal_returns(without_journal.as_ref().map(|_| config.journal_dir.clone()), clock);
     let started = Start {
         clusters: config.clusters.iter().map(cluster_words).collect(),
-        journal: Some(config.journal.display().to_string()),
+        journal: Some(config.journal_dir.display().to_string()),
         listen: Some(config.listen.to_string()),
         unproven: settings
             .playbooks
@@ -232,7 +232,7 @@ async fn round(
         settled: settled(&config, &settings, without_journal.clone()),
         binding,
         journal,
-        folder: &config.journal,
+        folder: &config.journal_dir,
         listening,
         story: story(print)?,
         started,
@@ -243,9 +243,9 @@ async fn round(
     };
     let Program { hub, mut questions, mut answered, mut driver, begins, _served } = Program::new(parts, outside)?;
     driver.ports.append(watched);
-    logs::move_folders(&Folder::beside(&config.journal), &heirs);
+    logs::move_folders(&Folder::beside(&config.journal_dir), &heirs);
     if without_journal.is_none() {
-        tokio::spawn(own::live(config.journal.clone()));
+        tokio::spawn(own::live(config.journal_dir.clone()));
     }
     driver.ports.systemd = if lasts { Systemd::listening() } else { Systemd::default() };
     let taken = Arc::clone(&driver.ports.taken);

@@ -8,7 +8,10 @@ use std::path::{Path, PathBuf};
 
 use crate::client::credential::{Credential, CredentialError};
 use crate::client::tls::{Files, TlsError};
-use crate::config::{self, CREDENTIALS, Cluster, Config, Hypervisor, Kubernetes, Receiver, Token, Trust};
+use crate::config::{
+    self, CREDENTIALS_DIR_VAR, ClusterConfig, Config, HypervisorConfig, KubernetesCredential, ProxmoxTokenConfig,
+    ProxmoxTrust, ReceiverConfig,
+};
 use crate::hypervisor::proxmox::api as proxmox;
 use crate::keys::{self, KeysError};
 use crate::lifeline::kubeconfig::{self, KubeconfigError};
@@ -52,7 +55,7 @@ impl fmt::Display for Fault {
 /// that are the source for people's.
 #[must_use]
 pub fn of(config: &Config) -> Vec<Fault> {
-    let fault = |cluster: &Cluster, what: &str, named: &Path, fault: &dyn std::error::Error| Fault {
+    let fault = |cluster: &ClusterConfig, what: &str, named: &Path, fault: &dyn std::error::Error| Fault {
         place: place(config, named).unwrap_or_else(|| config.file.display().to_string()),
         whose: format!("{what} of {}", cluster.name),
         text: format_error_chain(fault),
@@ -60,8 +63,8 @@ pub fn of(config: &Config) -> Vec<Fault> {
         is_warning: false,
     };
     let mut faults: Vec<Fault> = listener(config).into_iter().collect();
-    faults.extend(config.notify.iter().flat_map(|receiver| of_receiver(config, receiver)));
-    faults.extend(config.notify.iter().flat_map(|receiver| receiver_warnings(config, receiver)));
+    faults.extend(config.receivers.iter().flat_map(|receiver| of_receiver(config, receiver)));
+    faults.extend(config.receivers.iter().flat_map(|receiver| receiver_warnings(config, receiver)));
     faults.extend(config.hypervisors.iter().flat_map(|hypervisor| beneath(config, hypervisor)));
     for cluster in &config.clusters {
         for (what, named, error) in credentials(cluster) {
@@ -84,7 +87,7 @@ pub fn of(config: &Config) -> Vec<Fault> {
             faults.push(Fault { is_warning: true, ..fault(cluster, "lifeline", file, error) });
         }
         if let Some(error) = kubeconfig::fault(cluster) {
-            let from = cluster.lifeline.as_ref().and_then(|lifeline| lifeline.kubeconfig.as_ref()?.from.clone());
+            let from = cluster.api_fallback.as_ref().and_then(|lifeline| lifeline.kubeconfig.as_ref()?.source.clone());
             let is_warning = matches!(error, KubeconfigError::Doubtful(_));
             faults.push(Fault { is_warning, ..fault(cluster, "lifeline", &from.unwrap_or_default(), &error) });
         }
@@ -105,7 +108,7 @@ fn listener(config: &Config) -> Option<Fault> {
     let text = format_error_chain(&error);
     let named = match error {
         KeysError::Tls(error) => file_of(&CredentialError::Tls(error)),
-        KeysError::Token(_) => listen.token.clone(),
+        KeysError::Token(_) => listen.token_file.clone(),
     };
     let place = named.and_then(|file| place(config, &file)).unwrap_or_else(|| config.file.display().to_string());
     Some(Fault { place, whose: "metrics-listen serves nobody".to_owned(), text, blinds: None, is_warning })
@@ -113,7 +116,7 @@ fn listener(config: &Config) -> Option<Fault> {
 
 /// Problems with a receiver's files. Without this check they would only show when a message about an outage is not
 /// sent.
-pub(crate) fn of_receiver(config: &Config, to: &Receiver) -> Vec<Fault> {
+pub(crate) fn of_receiver(config: &Config, to: &ReceiverConfig) -> Vec<Fault> {
     let unusable = |error: SecretError| {
         let way_out = match &error {
             SecretError::Read(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
@@ -134,18 +137,20 @@ pub(crate) fn of_receiver(config: &Config, to: &Receiver) -> Vec<Fault> {
     };
     let program = to.command.first().map(PathBuf::from);
     let files: [(Option<&PathBuf>, &Check<'_>); 6] = [
-        (to.url.as_ref(), &address),
-        (to.seen_url.as_ref(), &topic),
+        (to.url_file.as_ref(), &address),
+        (to.seen_url_file.as_ref(), &topic),
         (program.as_ref(), &|named| said(notify::program_fault(named))),
-        (to.token.as_ref(), &|named| line(named, SecretKind::Token).map(drop)),
-        (to.secret.as_ref(), &|named| file::read_first_line(named).map(drop).map_err(|error| unusable(error.into()))),
-        (to.ca.as_ref(), &authority),
+        (to.token_file.as_ref(), &|named| line(named, SecretKind::Token).map(drop)),
+        (to.secret_file.as_ref(), &|named| {
+            file::read_first_line(named).map(drop).map_err(|error| unusable(error.into()))
+        }),
+        (to.ca_file.as_ref(), &authority),
     ];
     files.into_iter().filter_map(|(named, check)| receiver_fault(config, to, named?, check)).collect()
 }
 
 /// Doubtful settings of a receiver, with which its messages are still sent.
-pub(crate) fn receiver_warnings(config: &Config, to: &Receiver) -> Vec<Fault> {
+pub(crate) fn receiver_warnings(config: &Config, to: &ReceiverConfig) -> Vec<Fault> {
     let signing_secret = |named: &Path| match secret::read_secret(named, SecretKind::Text) {
         Ok(_) | Err(SecretError::Read(_)) => Ok(()),
         Err(error) => Err(format!("defib signs with the whole first line of `secret-file`, but {error}")),
@@ -154,14 +159,15 @@ pub(crate) fn receiver_warnings(config: &Config, to: &Receiver) -> Vec<Fault> {
         let error = file::read_first_line(named).ok().and_then(|address| notify::proxy_fault(&address));
         error.map_or(Ok(()), |error| Err(error.to_string()))
     };
-    let files: [(Option<&PathBuf>, &Check<'_>); 2] = [(to.secret.as_ref(), &signing_secret), (to.url.as_ref(), &proxy)];
+    let files: [(Option<&PathBuf>, &Check<'_>); 2] =
+        [(to.secret_file.as_ref(), &signing_secret), (to.url_file.as_ref(), &proxy)];
     let faults = files.into_iter().filter_map(|(named, check)| receiver_fault(config, to, named?, check));
     faults.map(|fault| Fault { is_warning: true, ..fault }).collect()
 }
 
-fn receiver_fault(config: &Config, to: &Receiver, named: &Path, check: &Check<'_>) -> Option<Fault> {
+fn receiver_fault(config: &Config, to: &ReceiverConfig, named: &Path, check: &Check<'_>) -> Option<Fault> {
     // Only the service itself can read systemd's credentials.
-    if named.starts_with(CREDENTIALS) {
+    if named.starts_with(CREDENTIALS_DIR_VAR) {
         return None;
     }
     let text = check(named).err()?;
@@ -173,7 +179,7 @@ fn receiver_fault(config: &Config, to: &Receiver, named: &Path, check: &Check<'_
 type Check<'a> = dyn Fn(&Path) -> Result<(), String> + 'a;
 
 /// Problems with the files of a hypervisor. defib watches its clusters, and acts on them, without it.
-fn beneath(config: &Config, Hypervisor { name, proxmox }: &Hypervisor) -> Vec<Fault> {
+fn beneath(config: &Config, HypervisorConfig { name, proxmox }: &HypervisorConfig) -> Vec<Fault> {
     let fault = |named: &Path, text: String| Fault {
         place: place(config, named).unwrap_or_else(|| config.file.display().to_string()),
         whose: format!("hypervisor {name}"),
@@ -182,13 +188,13 @@ fn beneath(config: &Config, Hypervisor { name, proxmox }: &Hypervisor) -> Vec<Fa
         is_warning: false,
     };
     let ca = match &proxmox.trust {
-        Trust::Ca(file) => {
+        ProxmoxTrust::Ca(file) => {
             proxmox::accepting(&proxmox.trust).err().map(|error| fault(file, format_error_chain(&error)))
         }
-        Trust::Fingerprints(_) => None,
+        ProxmoxTrust::Fingerprints(_) => None,
     };
-    let secret = |token: &Token| {
-        let Token { id, secret_file } = token;
+    let secret = |token: &ProxmoxTokenConfig| {
+        let ProxmoxTokenConfig { id, secret_file } = token;
         let text = match proxmox::authorization(token) {
             Err(error) => format_error_chain(&error),
             Ok(_) if private_files::is_world_readable(secret_file) => {
@@ -199,20 +205,20 @@ fn beneath(config: &Config, Hypervisor { name, proxmox }: &Hypervisor) -> Vec<Fa
         Some(fault(secret_file, text))
     };
     // Only the service itself can read systemd's credentials.
-    let tokens = std::iter::once(&proxmox.watch).chain(&proxmox.act);
-    let tokens = tokens.filter(|token| !token.secret_file.starts_with(CREDENTIALS));
+    let tokens = std::iter::once(&proxmox.read_token).chain(&proxmox.write_token);
+    let tokens = tokens.filter(|token| !token.secret_file.starts_with(CREDENTIALS_DIR_VAR));
     ca.into_iter().chain(tokens.filter_map(secret)).collect()
 }
 
 /// Problems with the credentials of a cluster: the purpose of each, and the file that the configuration names for it.
-fn credentials(cluster: &Cluster) -> Vec<(&'static str, PathBuf, CredentialError)> {
-    let pem = |credential: &config::Credential| {
+fn credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, CredentialError)> {
+    let pem = |credential: &config::PemFilePaths| {
         let faults = Files::new(credential).faults().into_iter().map(CredentialError::Tls).collect();
         (credential.certificate.clone(), faults)
     };
     let kubernetes = cluster.kubernetes.as_ref().map(|access| match access {
-        Kubernetes::Pem(credential) => pem(credential),
-        Kubernetes::Kubeconfig(user) => (user.kubeconfig.clone(), Credential::of_kubeconfig(user).faults()),
+        KubernetesCredential::Pem(credential) => pem(credential),
+        KubernetesCredential::Kubeconfig(user) => (user.kubeconfig.clone(), Credential::of_kubeconfig(user).faults()),
     });
     let talos = cluster.talos.as_ref().map(|talos| (talos.talosconfig.clone(), Credential::new(talos).faults()));
     let all = [("kubernetes", kubernetes), ("etcd", cluster.etcd.as_ref().map(pem)), ("talos", talos)];

@@ -48,7 +48,7 @@ fn what_was_seen_before_takes_nothing_from_the_allocator() {
         enabled_probes: ProbeKind::common().collect(),
         ..ClusterSettings::default()
     };
-    let playbooks = defib::playbook::load(defib::playbook::SHIPPED, None).unwrap();
+    let playbooks = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
     let settings =
         FleetSettings { clusters: [("prod".to_owned(), cluster)].into(), playbooks, ..FleetSettings::default() };
     let mut model = Model::well(3, Way::Talos, 1);

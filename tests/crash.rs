@@ -217,7 +217,7 @@ fn child(orders: &Orders) {
             },
         )]
         .into(),
-        playbooks: defib::playbook::load(defib::playbook::SHIPPED, None).unwrap(),
+        playbooks: defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap(),
         ..FleetSettings::default()
     };
     let ports = Child {

@@ -78,7 +78,7 @@ impl Stage {
 
     /// With this limit on machines taken down in both together, and with what an earlier process left.
     fn with(per_fleet: RateLimit, saved: &SavedState) -> Stage {
-        let playbooks = defib::playbook::load(defib::playbook::SHIPPED, None).unwrap();
+        let playbooks = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
         let mut settings = world::settings(3, OperatingMode::Act, playbooks);
         let cluster = settings.clusters.values().next().cloned().unwrap();
         settings.disruption_limits.per_fleet = per_fleet;

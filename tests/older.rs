@@ -142,11 +142,11 @@ fn what_a_hypervisor_told_of_a_machine_is_read_with_who_stopped_it() {
 
 /// The program's settings from a configuration that a released version ran with, and what it warns of.
 fn configured(commit: &str) -> (Vec<String>, Vec<String>, Vec<String>) {
-    let load = |folder: Option<&Path>| playbook::load(playbook::SHIPPED, folder);
+    let load = |folder: Option<&Path>| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, folder);
     let (config, playbooks) = compose::read(&older(commit).join("defib.yaml"), load).unwrap();
     let armed = compose::armed(&config.clusters[0], &playbooks).map(|one| one.name.clone()).collect();
     let told = compose::not_armed(&config, &playbooks);
-    let renamed: Vec<_> = playbooks.iter().filter_map(playbook::outdated).collect();
+    let renamed: Vec<_> = playbooks.iter().filter_map(playbook::deprecation_warning).collect();
     assert_eq!(compose::warnings(&config, &playbooks), [told.clone(), renamed.clone()].concat());
     (armed, told, renamed)
 }
@@ -171,9 +171,9 @@ fn a_configuration_with_playbooks_of_ones_own_is_read_and_what_is_no_longer_arme
 
 #[test]
 fn the_example_configuration_and_the_shipped_playbooks_still_load() {
-    let config = defib::config::read(&older("d08f6dbb").join("defib.example.yaml")).unwrap();
+    let config = defib::config::load_config(&older("d08f6dbb").join("defib.example.yaml")).unwrap();
     assert!(!config.clusters.is_empty());
-    let playbooks = playbook::load(&[], Some(&older("d08f6dbb").join("shipped-playbooks"))).unwrap();
+    let playbooks = playbook::load_playbooks(&[], Some(&older("d08f6dbb").join("shipped-playbooks"))).unwrap();
     assert_eq!(playbooks.len(), 19);
 }
 

@@ -183,7 +183,7 @@ fn everything_that_can_be_said_has_a_scenario() -> Result<(), String> {
     assert!(missing.is_empty(), "no scenario shows\n{}", missing.join("\n"));
     let all = said::wanted()?;
     assert!(
-        all.len() > 2 * (diagnosis::ALL_RULES.len() + defib::playbook::SHIPPED.len()),
+        all.len() > 2 * (diagnosis::ALL_RULES.len() + defib::playbook::BUILTIN_PLAYBOOKS.len()),
         "only {} are wanted",
         all.len()
     );
@@ -217,7 +217,8 @@ fn the_reference_says_what_the_tables_say() -> Result<(), String> {
 #[test]
 fn every_drilled_playbook_names_its_drill() -> Result<(), String> {
     let drills = read(&root().join("tests/e2e/main.rs"))?;
-    let shipped = defib::playbook::load(defib::playbook::SHIPPED, None).map_err(|problems| problems.to_string())?;
+    let shipped = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
+        .map_err(|problems| problems.to_string())?;
     let named: Vec<&str> = shipped
         .iter()
         .filter_map(|playbook| match playbook.proof {

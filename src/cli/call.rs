@@ -215,7 +215,7 @@ pub(super) fn unwatched<'a>(config: &Config, watched: impl Iterator<Item = &'a s
 
 /// Reports why a command did not reach the daemon that it needs.
 pub(super) fn unreached(error: &CallError, config: &Config) -> Exit {
-    match (error, journal::holder(&config.journal)) {
+    match (error, journal::holder(&config.journal_dir)) {
         (CallError::Absent(_), Some(pid)) => held(config, pid),
         (CallError::Absent(_), None) if listens(config) => {
             error_line(&format!("defib: {}", without_journal(config)));
@@ -239,7 +239,7 @@ pub(super) fn listens(config: &Config) -> bool {
 
 /// No process has locked the journal, but one [`listens`].
 pub(super) fn without_journal(config: &Config) -> String {
-    let (journal, listen) = (config.journal.display(), config.listen);
+    let (journal, listen) = (config.journal_dir.display(), config.listen);
     format!(
         "no daemon runs with the journal {journal}, but a program listens on {listen}. A defib that cannot use its \
          journal only observes, and takes no commands. It shows the reason at http://{listen}/readyz"
@@ -248,7 +248,7 @@ pub(super) fn without_journal(config: &Config) -> String {
 
 /// A process has locked the journal and does not listen.
 fn held(config: &Config, pid: u32) -> Exit {
-    let journal = config.journal.display();
+    let journal = config.journal_dir.display();
     error_line(&format!(
         "defib: process {pid} holds {journal} and does not answer; nothing was done. It may still be reading a long journal, \
          or have no socket: its log tells. Look at it before you end it"

@@ -87,7 +87,7 @@ impl Typed {
 }
 
 pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) -> Exit {
-    let watched = crate::journal::holder(&config.journal).is_some();
+    let watched = crate::journal::holder(&config.journal_dir).is_some();
     // The steps in a rehearsal name this command, too.
     if watched && typed.output == Output::Text && typed.wait.is_none() && is_model(&config) {
         error_line("defib: a model has no addresses to look at, so this is what `defib status` shows");
@@ -149,10 +149,10 @@ async fn wait(typed: &Typed, config: &Config, beside: bool, playbooks: Vec<Playb
 /// By cluster, the safety nets that the daemon reports as broken: only the daemon has them. A look does not need the
 /// daemon, and waits for it only briefly.
 async fn broken(config: &Config) -> BTreeMap<ClusterId, String> {
-    if crate::journal::holder(&config.journal).is_none() {
+    if crate::journal::holder(&config.journal_dir).is_none() {
         return BTreeMap::new();
     }
-    let answer = timeout(DAEMON_WITHIN, Caller::new(&config.journal).get::<Vec<State>>("status")).await;
+    let answer = timeout(DAEMON_WITHIN, Caller::new(&config.journal_dir).get::<Vec<State>>("status")).await;
     let broken = |state: State| {
         let finding = state.findings.into_iter().find(|one| one.key.finding == diagnosis::SAFETY_NET_BROKEN)?;
         Some((state.cluster, finding.text))
@@ -165,7 +165,7 @@ fn taken(config: &Config) -> impl Iterator<Item = String> {
     let lifelines = config
         .clusters
         .iter()
-        .filter_map(|one| Some((format!("lifeline of {}", one.name), one.lifeline.as_ref()?.listen?)));
+        .filter_map(|one| Some((format!("lifeline of {}", one.name), one.api_fallback.as_ref()?.listen?)));
     let metrics = config.metrics_listen.iter().map(|listen| ("metrics-listen".to_owned(), listen.address));
     lifelines.chain(metrics).filter_map(|(whose, address)| {
         // The daemon may be another user, with other rights.
@@ -212,7 +212,7 @@ impl Looker<'_> {
         let clock = Clock::start();
         let settings = FleetSettings { one_shot: true, ..compose::settings(config, playbooks) };
         let clients = Arc::new(Clients::new(&config.clusters));
-        let observer = Arc::new(Observer::through(Arc::clone(&clients), &config.canaries, clock));
+        let observer = Arc::new(Observer::through(Arc::clone(&clients), &config.network_checks, clock));
         let mut pulse = JoinSet::new();
         pulse.spawn(awake_time::run_heartbeat());
         Looker { config, beside, clock, settings, clients, observer, warned: false, _pulse: pulse }
@@ -250,11 +250,11 @@ impl Looker<'_> {
         let mut driver = Driver::new(settings, &SavedState::default(), clock.now(), Watching);
         let now = clock.now();
         driver.turn(named.into_iter().map(EngineEvent::Observed), now);
-        let report = |cluster: &crate::config::Cluster| {
+        let report = |cluster: &crate::config::ClusterConfig| {
             let mine: Vec<_> =
                 seen.iter().filter(|one| one.target.cluster().is_none_or(|id| *id == cluster.name)).collect();
             let status = driver.status(&cluster.name)?;
-            let missing = api::missing(|needs| cluster.gives(needs));
+            let missing = api::missing(|needs| cluster.satisfies(needs));
             let armed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
             let watched = Watched { armed, ..compose::watched(cluster, *beside) };
             Some(api::check(watched.about(config.mode), status, &mine, missing))

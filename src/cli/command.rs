@@ -159,7 +159,7 @@ fn ack_journal(output: Output, config: &Config) -> Exit {
         show(&Answer { version: VERSION, model: false, answer, text, run: None, plans: Vec::new() }, output)
     };
     let by = std::fs::metadata("/proc/self").map_or_else(|_| "unknown".to_owned(), |own| user::user_at_host(own.uid()));
-    match Journal::acknowledge(&config.journal, Clock::start().now().wall, &by) {
+    match Journal::acknowledge(&config.journal_dir, Clock::start().now().wall, &by) {
         Ok(Some(loss)) => {
             let next = "a daemon that runs takes it up within some seconds";
             said(Said::Done, format!("acknowledged: the journal {loss}; {next}"))
@@ -187,7 +187,7 @@ fn tell(name: &str, asked: &CommandRequest, output: Output, config: &Config) -> 
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    match runtime.block_on(Caller::new(&config.journal).command(name, asked)) {
+    match runtime.block_on(Caller::new(&config.journal_dir).command(name, asked)) {
         Ok(answer) => show(&answer, output),
         Err(error) => unreached(&error, config),
     }

@@ -46,7 +46,7 @@ enum What {
 
 pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
     match &typed.what {
-        What::Schema => out_json(&config::schema()),
+        What::Schema => out_json(&config::config_schema()),
         What::Check { file, without_credentials } => with(file.as_deref().unwrap_or(config), |config, playbooks| {
             check(&config, &playbooks, *without_credentials)
         }),
@@ -64,7 +64,7 @@ fn check(config: &Config, playbooks: &[Playbook], without_credentials: bool) -> 
     if !corrections.is_empty() || faults.iter().any(|fault| !fault.is_warning) {
         return Exit::Misuse;
     }
-    let cluster = |cluster: &config::Cluster| {
+    let cluster = |cluster: &config::ClusterConfig| {
         let allowed: Vec<&str> = compose::armed(cluster, playbooks).map(|one| one.name.as_str()).collect();
         let allowed = if allowed.is_empty() { "nothing".to_owned() } else { allowed.join(", ") };
         format!("{} ({} nodes, allowed: {allowed})", cluster.name, cluster.nodes.len())

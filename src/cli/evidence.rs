@@ -71,7 +71,7 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
         Ok(found) => found,
         Err(exit) => return exit,
     };
-    let kept = kept(&found, &config.journal);
+    let kept = kept(&found, &config.journal_dir);
     let (id, cluster, defib) = (&found.id, &found.cluster, again(config));
     if typed.output == Output::Json {
         return out_json(&serde_json::json!({

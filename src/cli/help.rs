@@ -7,7 +7,7 @@ use clap_complete::Shell;
 use defib_model::story;
 
 use super::{Exit, again, out, show};
-use crate::config::in_spite_of_mistakes;
+use crate::config::load_config_lenient;
 use crate::report::wrap;
 
 /// The commands by what people want, the most common first. A command that is not named here is set up with.
@@ -47,10 +47,10 @@ pub(super) fn grouped(command: clap::Command) -> clap::Command {
 /// What to do first, as far as this host has come. A script that lost its command must not read "healthy", so this is a
 /// misuse.
 pub(super) fn first(file: &Path) -> Exit {
-    let config = in_spite_of_mistakes(file);
+    let config = load_config_lenient(file);
     let defib = config.as_ref().map_or_else(|| "defib".to_owned(), again);
     let (now, commands): (String, &[(&str, &str)]) = match &config {
-        Some(config) if crate::journal::holder(&config.journal).is_some() => (
+        Some(config) if crate::journal::holder(&config.journal_dir).is_some() => (
             "It runs on this host.".to_owned(),
             &[
                 ("top", "the live screen"),

@@ -52,7 +52,7 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
         Ok(cluster) => cluster,
         Err(exit) => return exit,
     };
-    let listed = Reader::open(&config.journal).and_then(|reader| list(typed, cluster.as_deref(), &reader, config));
+    let listed = Reader::open(&config.journal_dir).and_then(|reader| list(typed, cluster.as_deref(), &reader, config));
     listed.unwrap_or_else(|error| unread(&error))
 }
 
@@ -67,7 +67,7 @@ fn list(typed: &Typed, cluster: Option<&str>, reader: &Reader, config: &Config) 
     let bad = [records.bad.words("record", "seq"), intents.bad.words("intent", "rowid")];
     let bad: Vec<String> = bad.into_iter().flatten().collect();
     if !bad.is_empty() {
-        let journal = config.journal.display();
+        let journal = config.journal_dir.display();
         error_line(&format!("defib: rows of the journal in {journal} were not understood: {}", bad.join(", ")));
     }
     if typed.output == Output::Json {
@@ -135,7 +135,7 @@ fn print(rows: &[RecordRow], config: &Config) {
 /// One whole row, so that people can check the sources of a report.
 fn one(seq: i64, output: Output, config: &Config) -> Exit {
     let read = || {
-        let reader = Reader::open(&config.journal)?;
+        let reader = Reader::open(&config.journal_dir)?;
         Ok::<_, JournalError>((reader.record(seq)?, reader.is_model()))
     };
     let (page, model) = match read() {
@@ -143,7 +143,7 @@ fn one(seq: i64, output: Output, config: &Config) -> Exit {
         Err(error) => return unread(&error),
     };
     let Some(row) = page.rows.first() else {
-        let journal = config.journal.display();
+        let journal = config.journal_dir.display();
         error_line(&match page.bad.count {
             0 => format!("defib: the journal in {journal} has no row {seq}: `defib history` shows the newest"),
             _ => format!("defib: row {seq} of the journal in {journal} is damaged: `defib history` shows the others"),

@@ -27,7 +27,7 @@ use super::{Exit, error_line, format_error_chain, out, runtime};
 use crate::client::credential::Credential;
 use crate::client::kept::Kept;
 use crate::client::talos::{self as machine, Endpoint, outline};
-use crate::config::{self, KubeconfigUser, Talos};
+use crate::config::{self, KubeconfigUser, TalosCredential};
 use crate::yaml::YamlErrors;
 use context::Context;
 use text::{Api, Draft};
@@ -147,7 +147,7 @@ fn draft(typed: &Typed) -> Result<Draft, String> {
         ));
     }
     let runtime = runtime().map_err(|_| "there is no event loop to ask with".to_owned())?;
-    let talos = Talos { talosconfig, context: Some(outline.context.clone()) };
+    let talos = TalosCredential { talosconfig, context: Some(outline.context.clone()) };
     let kubeconfig = typed.kubeconfig.as_deref().map(|file| (file, context::read(file, &outline.context)));
     let server = match &kubeconfig {
         Some((_, context)) => context.as_ref().ok().and_then(Context::direct_server),
@@ -173,12 +173,17 @@ fn draft(typed: &Typed) -> Result<Draft, String> {
     // The only context is not written: its name contains the role, and a talosconfig for another role may replace the
     // file. Of several contexts, talosctl may make another one the current one.
     let named = typed.context.clone().or_else(|| (!outline.only).then(|| outline.context.clone()));
-    let talos = Talos { context: named, ..talos };
+    let talos = TalosCredential { context: named, ..talos };
     Ok(Draft { cluster: outline.context, talos, plane, vip, api, folder: folder(&typed.output) })
 }
 
 /// The control plane as the `endpoints` name it, or a guess from the talosconfig.
-async fn plane(endpoints: &[String], nodes: &[String], talos: &Talos, offline: bool) -> Result<Plane, String> {
+async fn plane(
+    endpoints: &[String],
+    nodes: &[String],
+    talos: &TalosCredential,
+    offline: bool,
+) -> Result<Plane, String> {
     let until = Instant::now() + ASK_WITHIN;
     let ((asked, unknown), (others, unknown_nodes)) =
         tokio::join!(addresses(endpoints, offline, until), addresses(nodes, offline, until));
@@ -238,7 +243,7 @@ async fn addresses(endpoints: &[String], offline: bool, until: Instant) -> (Vec<
 }
 
 /// The control plane from the first endpoint that answers, or the reason why there is no answer.
-async fn ask(addresses: &[SocketAddr], talos: &Talos, until: Instant) -> Result<Plane, String> {
+async fn ask(addresses: &[SocketAddr], talos: &TalosCredential, until: Instant) -> Result<Plane, String> {
     let credential = Arc::new(Kept::new(Credential::new(talos)));
     let mut asking = JoinSet::new();
     for &address in addresses {
@@ -333,7 +338,7 @@ fn write(typed: &Typed, draft: &Draft) -> Exit {
         }
     }
     // An existing schema is replaced: the program generates it, and people do not edit it.
-    if let Err(error) = put(&schema, &format!("{:#}\n", config::schema()), true) {
+    if let Err(error) = put(&schema, &format!("{:#}\n", config::config_schema()), true) {
         error_line(&format!("defib: editors do without {}: {error}", schema.display()));
     }
     Exit::Well

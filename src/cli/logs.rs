@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::{Exit, Output, again, duration, error_line, known, out, out_json, said};
 use crate::api::VERSION;
 use crate::clock::Clock;
-use crate::config::{Cluster, Config};
+use crate::config::{ClusterConfig, Config};
 use crate::logs::{Folder, Line, Log, Stream};
 use crate::sanitize::escape_invisible;
 use crate::wall_clock;
@@ -72,7 +72,7 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
     if let Some(Err(exit)) = typed.cluster.as_deref().map(|name| known(name, config)) {
         return exit;
     }
-    let folder = Folder::beside(&config.journal);
+    let folder = Folder::beside(&config.journal_dir);
     if config.logs.is_none() {
         let file = config.file.display();
         error_line(&format!(
@@ -90,8 +90,8 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
 }
 
 fn show(typed: &Typed, config: &Config, folder: &Folder) -> io::Result<Exit> {
-    let wanted = |cluster: &&Cluster| typed.cluster.as_ref().is_none_or(|name| *name == cluster.name);
-    let clusters: Vec<&Cluster> = config.clusters.iter().filter(wanted).collect();
+    let wanted = |cluster: &&ClusterConfig| typed.cluster.as_ref().is_none_or(|name| *name == cluster.name);
+    let clusters: Vec<&ClusterConfig> = config.clusters.iter().filter(wanted).collect();
     let mut senders = nodes(&clusters, folder)?;
     let now = Clock::start().now().wall;
     if config.logs.is_some() && folder.received_since()?.is_none() {
@@ -132,7 +132,7 @@ fn show(typed: &Typed, config: &Config, folder: &Folder) -> io::Result<Exit> {
 }
 
 /// The configured nodes, and all others that have lines.
-fn nodes(clusters: &[&Cluster], folder: &Folder) -> io::Result<Vec<Sender>> {
+fn nodes(clusters: &[&ClusterConfig], folder: &Folder) -> io::Result<Vec<Sender>> {
     let mut senders = Vec::new();
     for cluster in clusters {
         let own = cluster.nodes.iter().map(|node| (node.name.clone(), folder.node(&cluster.name, &node.name)));

@@ -32,7 +32,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use defib_engine::playbook::Playbook;
 
 use crate::compose;
-use crate::config::{Cluster, Config, in_spite_of_mistakes};
+use crate::config::{ClusterConfig, Config, load_config_lenient};
 use crate::journal::{JournalError, Reader};
 use crate::playbook as playbooks;
 use crate::report::{COLUMNS, wrap};
@@ -295,8 +295,8 @@ fn beside(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> Exit) -> E
         Ok((config, playbooks)) => return command(config, playbooks),
         Err(problems) => problems,
     };
-    let shipped = || playbooks::load(playbooks::SHIPPED, None).ok();
-    let Some((config, playbooks)) = in_spite_of_mistakes(file).and_then(|config| Some((config, shipped()?))) else {
+    let shipped = || playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, None).ok();
+    let Some((config, playbooks)) = load_config_lenient(file).and_then(|config| Some((config, shipped()?))) else {
         return refused(file, &problems);
     };
     let file = quoted(file);
@@ -309,7 +309,7 @@ fn beside(file: &Path, command: impl FnOnce(Config, Vec<Playbook>) -> Exit) -> E
 
 fn read(file: &Path) -> Result<(Config, Vec<Playbook>), YamlErrors> {
     let reads = watched(file);
-    let read = compose::read(file, |folder| playbooks::load(playbooks::SHIPPED, folder));
+    let read = compose::read(file, |folder| playbooks::load_playbooks(playbooks::BUILTIN_PLAYBOOKS, folder));
     drop(reads);
     read
 }
@@ -400,7 +400,7 @@ fn known(name: &str, config: &Config) -> Result<(), Exit> {
 /// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
 fn recorded_cluster(name: &str, config: &Config) -> Result<String, Exit> {
     let recorded = || {
-        let reader = Reader::open(&config.journal).ok()?;
+        let reader = Reader::open(&config.journal_dir).ok()?;
         let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
         if has_rows { Some(name.to_owned()) } else { reader.renames().ok()?.successor(name).map(str::to_owned) }
     };
@@ -410,7 +410,7 @@ fn recorded_cluster(name: &str, config: &Config) -> Result<String, Exit> {
 
 /// Whether the journal belongs to a rehearsal.
 fn is_model(config: &Config) -> bool {
-    Reader::open(&config.journal).is_ok_and(|reader| reader.is_model())
+    Reader::open(&config.journal_dir).is_ok_and(|reader| reader.is_model())
 }
 
 /// Refuses a configuration whose journal belongs to a rehearsal. Its addresses are invented, and an answer from one of
@@ -419,7 +419,7 @@ fn real(config: &Config) -> Result<(), Exit> {
     if !is_model(config) {
         return Ok(());
     }
-    let (file, journal) = (config.file.display(), config.journal.display());
+    let (file, journal) = (config.file.display(), config.journal_dir.display());
     error_line(&format!(
         "defib: MODEL: this command is for real clusters, so nothing is done. A rehearsal belongs to\n\
          {journal}\n\
@@ -431,7 +431,7 @@ fn real(config: &Config) -> Result<(), Exit> {
 }
 
 /// The named cluster, or the only one.
-fn the_one<'a>(named: Option<&str>, config: &'a Config) -> Result<&'a Cluster, Exit> {
+fn the_one<'a>(named: Option<&str>, config: &'a Config) -> Result<&'a ClusterConfig, Exit> {
     match (named, config.clusters.as_slice()) {
         (Some(name), clusters) => {
             known(name, config)?;
@@ -447,7 +447,7 @@ fn the_one<'a>(named: Option<&str>, config: &'a Config) -> Result<&'a Cluster, E
 }
 
 /// Reports an unknown node, with the nodes that the cluster has.
-fn known_node(name: &str, cluster: &Cluster) -> Result<(), Exit> {
+fn known_node(name: &str, cluster: &ClusterConfig) -> Result<(), Exit> {
     let names: Vec<_> = cluster.nodes.iter().map(|node| node.name.as_str()).collect();
     if names.contains(&name) {
         return Ok(());

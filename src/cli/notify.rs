@@ -28,7 +28,7 @@ enum What {
 
 pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
     let What::Test = typed.what;
-    if config.notify.is_empty() {
+    if config.receivers.is_empty() {
         error_line(&format!("defib: {} names nobody under `notify:`", config.file.display()));
         return Exit::Misuse;
     }
@@ -52,7 +52,7 @@ async fn test(config: &Config) -> Exit {
         ..Notice::default()
     };
     let mut exit = Exit::Well;
-    for to in &config.notify {
+    for to in &config.receivers {
         let name = format!("{} ({})", to.name, to.kind.name());
         for warning in faults::receiver_warnings(config, to) {
             error_line(&warning.to_string());
@@ -69,7 +69,7 @@ async fn test(config: &Config) -> Exit {
                 exit = Exit::CannotTell;
             }
         }
-        if to.seen_url.is_some() {
+        if to.seen_url_file.is_some() {
             match seen::try_topic(to).await {
                 Ok(()) => sentence(&format!("✓ {name}: defib can read the topic of `seen-url-file`")),
                 Err(error) => {

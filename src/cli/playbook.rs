@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::{CONFIG, Exit, Output, error_line, out, out_json};
 use crate::compose;
-use crate::config::{self, Cluster, Config};
-use crate::playbook::{self, SHIPPED, Sheet};
+use crate::config::{self, ClusterConfig, Config};
+use crate::playbook::{self, BUILTIN_PLAYBOOKS, PlaybookSource};
 use crate::report::{COLUMNS, wrap};
 use crate::yaml::{YamlErrors, suggest_or_list};
 
@@ -53,7 +53,7 @@ enum What {
 
 pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
     let done = match &typed.what {
-        What::Schema => return out_json(&playbook::schema()),
+        What::Schema => return out_json(&playbook::playbook_schema()),
         What::Lint { files } => lint(files, config),
         What::List { output } => loaded(config).map(|(config, sheets)| list(*output, config.as_ref(), &sheets)),
         What::Show { name } => loaded(config).map(|(_, sheets)| show(name, &sheets)),
@@ -66,42 +66,45 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
 
 /// The configuration; none if there is no file. Then only the shipped playbooks exist.
 fn configuration(file: &Path) -> Result<Option<Config>, YamlErrors> {
-    if file == Path::new(CONFIG) && !file.exists() { Ok(None) } else { config::read(file).map(Some) }
+    if file == Path::new(CONFIG) && !file.exists() { Ok(None) } else { config::load_config(file).map(Some) }
 }
 
-fn loaded(file: &Path) -> Result<(Option<Config>, Vec<Sheet>), YamlErrors> {
+fn loaded(file: &Path) -> Result<(Option<Config>, Vec<PlaybookSource>), YamlErrors> {
     let config = configuration(file)?;
-    let folder = config.as_ref().and_then(|config| config.playbooks.as_deref());
+    let folder = config.as_ref().and_then(|config| config.playbooks_dir.as_deref());
     let sheets = sheets(folder.as_slice())?;
     Ok((config, sheets))
 }
 
 /// The shipped playbooks and those in these files and folders. It reports what is not read there.
-fn sheets(places: &[&Path]) -> Result<Vec<Sheet>, YamlErrors> {
-    places.iter().filter_map(|place| playbook::skipped(place)).for_each(|text| error_line(&format!("defib: {text}")));
-    playbook::load_sheets(SHIPPED, places)
+fn sheets(places: &[&Path]) -> Result<Vec<PlaybookSource>, YamlErrors> {
+    places
+        .iter()
+        .filter_map(|place| playbook::skipped_files_warning(place))
+        .for_each(|text| error_line(&format!("defib: {text}")));
+    playbook::load_sources(BUILTIN_PLAYBOOKS, places)
 }
 
 fn lint(files: &[PathBuf], file: &Path) -> Result<Exit, YamlErrors> {
     let mut places: Vec<PathBuf> = files.to_vec();
     if files.is_empty() {
-        places.extend(configuration(file)?.and_then(|config| config.playbooks));
+        places.extend(configuration(file)?.and_then(|config| config.playbooks_dir));
     }
     let places: Vec<&Path> = places.iter().map(PathBuf::as_path).collect();
     let sheets = sheets(&places)?;
-    let own = sheets.iter().filter(|sheet| !sheet.is_shipped()).count();
+    let own = sheets.iter().filter(|sheet| !sheet.is_builtin()).count();
     let all = playbooks(&sheets);
-    let warnings = all.iter().filter_map(playbook::outdated).chain(compose::stepping_back(&all));
+    let warnings = all.iter().filter_map(playbook::deprecation_warning).chain(compose::stepping_back(&all));
     warnings.for_each(|text| error_line(&format!("defib: {text}")));
     out(&format!("nothing is wrong: {own} own playbooks, {} shipped ones", sheets.len() - own));
     Ok(Exit::Well)
 }
 
-fn playbooks(sheets: &[Sheet]) -> Vec<Playbook> {
+fn playbooks(sheets: &[PlaybookSource]) -> Vec<Playbook> {
     sheets.iter().map(|sheet| sheet.playbook.clone()).collect()
 }
 
-fn show(name: &str, sheets: &[Sheet]) -> Exit {
+fn show(name: &str, sheets: &[PlaybookSource]) -> Exit {
     let Some(sheet) = sheets.iter().find(|sheet| sheet.playbook.name == name) else {
         let names: Vec<&str> = sheets.iter().map(|sheet| sheet.playbook.name.as_str()).collect();
         error_line(&format!("defib: no playbook {name}; {}", suggest_or_list(name, &names, "there are")));
@@ -119,15 +122,15 @@ fn show(name: &str, sheets: &[Sheet]) -> Exit {
     Exit::Well
 }
 
-fn list(output: Output, config: Option<&Config>, sheets: &[Sheet]) -> Exit {
+fn list(output: Output, config: Option<&Config>, sheets: &[PlaybookSource]) -> Exit {
     let all = playbooks(sheets);
     let armed = |playbook: &Playbook| -> Vec<&str> {
         let clusters = config.map(|config| config.clusters.as_slice()).unwrap_or_default();
-        let here = |one: &&Cluster| compose::armed(one, &all).any(|armed| armed.name == playbook.name);
+        let here = |one: &&ClusterConfig| compose::armed(one, &all).any(|armed| armed.name == playbook.name);
         clusters.iter().filter(here).map(|one| one.name.as_str()).collect()
     };
     if output == Output::Json {
-        let one = |sheet: &Sheet| -> Value {
+        let one = |sheet: &PlaybookSource| -> Value {
             let playbook = &sheet.playbook;
             json!({
                 "name": playbook.name,
@@ -163,7 +166,7 @@ fn list(output: Output, config: Option<&Config>, sheets: &[Sheet]) -> Exit {
         };
         row(format!("  proof      {}", playbook.proof));
         row(format!("  allowed    {armed}"));
-        if !sheet.is_shipped() {
+        if !sheet.is_builtin() {
             row(format!("  file       {}", sheet.file.display()));
         }
     }

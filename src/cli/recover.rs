@@ -20,7 +20,7 @@ use serde::Serialize;
 use super::call::{CallError, Caller, unreached};
 use super::{Exit, Output, again, complain, error_line, known_node, out_json, real, runtime, show, the_one, wrapped};
 use crate::api::{self, CommandRequest, LiftedBy, OTHERWISE, Offer, State};
-use crate::config::{Cluster, Config, OperatingMode};
+use crate::config::{ClusterConfig, Config, OperatingMode};
 use crate::daemon::{self, DaemonError};
 use crate::journal::{self, Body, JournalError, NewRecord};
 use crate::report::picture;
@@ -154,13 +154,13 @@ pub(super) fn main(typed: Typed, config: Config, playbooks: Vec<Playbook>) -> Ex
         Ok(runtime) => runtime,
         Err(exit) => return exit,
     };
-    let caller = Caller::new(&config.journal);
+    let caller = Caller::new(&config.journal_dir);
     let exit = runtime.block_on(async {
         let defib = again(&config);
         let through = Talk::new(&typed, &caller, &cluster, false, &defib);
         match through.answered().await {
             Ok(()) => return through.whole().await,
-            Err(CallError::Absent(_)) if journal::holder(&config.journal).is_none() => {}
+            Err(CallError::Absent(_)) if journal::holder(&config.journal_dir).is_none() => {}
             Err(error) => return unreached(&error, &config),
         }
         if let Err(exit) = real(&config) {
@@ -181,7 +181,7 @@ pub(super) fn main(typed: Typed, config: Config, playbooks: Vec<Playbook>) -> Ex
 }
 
 /// Checks the arguments. Without a terminal, they must contain the operator's consent.
-fn sound(typed: &Typed, cluster: &Cluster, playbooks: &[Playbook]) -> Result<(), Exit> {
+fn sound(typed: &Typed, cluster: &ClusterConfig, playbooks: &[Playbook]) -> Result<(), Exit> {
     let misuse = |text: String| {
         error_line(&format!("defib: {text}"));
         Err(Exit::Misuse)

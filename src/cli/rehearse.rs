@@ -19,7 +19,7 @@ use defib_engine::time::UnixMs;
 use serde_json::json;
 
 use super::{Exit, Output, complain, error_line, log, out_json, quoted, runtime, show};
-use crate::config::{self, Receiver};
+use crate::config::{self, ReceiverConfig};
 use crate::daemon::rehearsal::{self, Played, Rehearsal, Told};
 use crate::journal::Body;
 use crate::report::timeline::{Sentence, Timeline};
@@ -142,14 +142,14 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
         error_line(&format!("defib: no story {name}; {hint}"));
         return Exit::Misuse;
     };
-    let playbooks = match playbook::load(playbook::SHIPPED, typed.playbooks.as_deref()) {
+    let playbooks = match playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, typed.playbooks.as_deref()) {
         Ok(playbooks) => playbooks,
         Err(problems) => {
             error_line(&problems.to_string());
             return Exit::Misuse;
         }
     };
-    let skipped = typed.playbooks.as_deref().and_then(playbook::skipped);
+    let skipped = typed.playbooks.as_deref().and_then(playbook::skipped_files_warning);
     skipped
         .into_iter()
         .chain(compose::stepping_back(&playbooks))
@@ -165,7 +165,7 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
             return Exit::Misuse;
         }
     };
-    let runs = |one: &&Playbook| !one.is_manual_only() && playbook::preferred(&playbooks, one).is_none();
+    let runs = |one: &&Playbook| !one.is_manual_only() && playbook::superseded_by(&playbooks, one).is_none();
     let armed: Vec<_> = playbooks.iter().filter(runs).map(|one| one.name.clone()).collect();
     let folder = match Folder::make(typed, &armed) {
         Ok(folder) => folder,
@@ -206,7 +206,7 @@ fn times(speed: Option<Speed>, story: &Story, notifies: bool) -> Option<f64> {
 }
 
 /// Who gets messages, with `--notify`. Heartbeats and Alertmanager are left out: they are for real clusters.
-fn receivers(typed: &Typed, file: &Path) -> Result<Vec<Receiver>, String> {
+fn receivers(typed: &Typed, file: &Path) -> Result<Vec<ReceiverConfig>, String> {
     if !typed.notify {
         return Ok(Vec::new());
     }
@@ -218,8 +218,8 @@ fn receivers(typed: &Typed, file: &Path) -> Result<Vec<Receiver>, String> {
             "defib: --notify needs --speed 10 or less: a faster outage is over before anybody is told".to_owned()
         );
     }
-    let config = config::read_without_clusters(file).map_err(|problems| problems.to_string())?;
-    let receivers: Vec<Receiver> = config.notify.iter().filter_map(Receiver::rehearsed).collect();
+    let config = config::load_config_without_clusters(file).map_err(|problems| problems.to_string())?;
+    let receivers: Vec<ReceiverConfig> = config.receivers.iter().filter_map(ReceiverConfig::for_rehearsal).collect();
     if let Some(fault) = receivers.iter().find_map(|one| faults::of_receiver(&config, one).into_iter().next()) {
         return Err(fault.to_string());
     }

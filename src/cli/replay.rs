@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{Exit, Output, complain, error_line, out, out_json, sentence};
 use crate::api::MODEL;
-use crate::config::{set_disruptive, set_threshold};
+use crate::config::{override_disruptive_limit, set_threshold};
 use crate::daemon::replay::{self, Decision, Difference, Played};
 use crate::journal::recording::{Header, Intended, Recording};
 use crate::playbook;
@@ -142,14 +142,14 @@ fn changed(typed: &Typed, header: &Header) -> Result<(FleetSettings, FleetSettin
             }
         }
         // As in the daemon, a shipped playbook steps back for a new rival.
-        let steps_back = |one: &&Playbook| playbook::preferred(&playbooks, one).is_some();
+        let steps_back = |one: &&Playbook| playbook::superseded_by(&playbooks, one).is_some();
         for name in playbooks.iter().filter(steps_back).map(|one| &one.name) {
             if typed.playbooks.is_some() && cluster.allowed_playbooks.remove(name) {
                 changes.push(format!("{name} steps back"));
             }
         }
     }
-    if let Some(text) = typed.playbooks.as_deref().and_then(playbook::skipped) {
+    if let Some(text) = typed.playbooks.as_deref().and_then(playbook::skipped_files_warning) {
         error_line(&format!("defib: {text}"));
     }
     Ok((replay::settings(header, recorded), settings, changes))
@@ -162,7 +162,7 @@ fn unfit(playbooks: &[Playbook], armed: &BTreeSet<String>, thresholds: &Threshol
     let of = |playbook: &Playbook| {
         let name = playbook.name.clone();
         let thresholds = if armed.contains(&name) { thresholds } else { &usual };
-        playbook::misfits(playbook, thresholds).into_iter().map(move |why| format!("defib: --set {name}: {why}"))
+        playbook::lint_playbook(playbook, thresholds).into_iter().map(move |why| format!("defib: --set {name}: {why}"))
     };
     playbooks.iter().flat_map(of).collect()
 }
@@ -179,7 +179,7 @@ fn set(
         return Err(format!("defib: --set {wish:?} is not NAME.KEY=VALUE, such as restart-kubelet.for=2m"));
     };
     if name == DISRUPTIVE {
-        set_disruptive(disruptive, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
+        override_disruptive_limit(disruptive, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
         return Ok(format!("{name}: {key} is {value}"));
     }
     if let Some(rule) = diagnosis::find_rule(name) {
@@ -190,7 +190,7 @@ fn set(
     let Some(playbook) = playbooks.iter_mut().find(|playbook| playbook.name == name) else {
         return Err(unknown(name, &names.iter().map(String::as_str).collect::<Vec<_>>()));
     };
-    playbook::set(playbook, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
+    playbook::override_setting(playbook, key, value).map_err(|problems| format!("defib: --set {problems}"))?;
     Ok(format!("{name}: {key} is {value}"))
 }
 

@@ -44,7 +44,7 @@ pub(super) fn main(typed: &Typed, config: &Config, playbooks: &[Playbook]) -> Ex
     let about = watched.about(config.mode);
     let harmless = playbooks.iter().filter(|one| one.proof == PlaybookProof::Harmless).map(|one| one.name.clone());
     let harmless: BTreeSet<String> = harmless.collect();
-    let runs = !found.model && holder(&config.journal).is_some();
+    let runs = !found.model && holder(&config.journal_dir).is_some();
     let made = made(Source {
         about,
         incident: &found.id,
@@ -53,12 +53,12 @@ pub(super) fn main(typed: &Typed, config: &Config, playbooks: &[Playbook]) -> Ex
         until_ms: known_until(&found, runs, config),
         watched: runs,
         model: found.model,
-        canaries: found.model || !config.canaries.is_empty(),
+        canaries: found.model || !config.network_checks.is_empty(),
         harmless: &harmless,
     });
     // This always exists: the incident was found through its own row.
     let Some(mut report) = made else { return Exit::CannotTell };
-    report.logged = logged(&config.journal, &report);
+    report.logged = logged(&config.journal_dir, &report);
     if typed.output == Output::Json {
         return out_json(&report);
     }
@@ -71,7 +71,7 @@ fn known_until(found: &Found, watched: bool, config: &Config) -> i64 {
     let last_ms = found.rows.last().map_or(found.opened_ms, |row| row.at_ms);
     let lived_ms = match (watched, found.model) {
         (true, _) => Some(Clock::start().now().wall.0),
-        (false, false) => alive::lived_until(&config.journal),
+        (false, false) => alive::lived_until(&config.journal_dir),
         (false, true) => None,
     };
     lived_ms.map_or(last_ms, |lived_ms| lived_ms.max(last_ms))

@@ -13,7 +13,7 @@ use crate::client::etcd::Member;
 use crate::client::kept::Kept;
 use crate::client::tls::Files;
 use crate::clock::Clock;
-use crate::config::{Cluster, Config};
+use crate::config::{ClusterConfig, Config};
 use crate::snapshot;
 
 #[derive(Debug, clap::Args)]
@@ -60,7 +60,7 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
     }
 }
 
-async fn take(typed: &Typed, cluster: &Cluster, credential: &Arc<Kept>) -> Exit {
+async fn take(typed: &Typed, cluster: &ClusterConfig, credential: &Arc<Kept>) -> Exit {
     let mut members = Vec::new();
     for node in cluster.nodes.iter().filter(|node| typed.node.as_ref().is_none_or(|name| *name == node.name)) {
         let member = Member::new(Arc::clone(credential), SocketAddr::new(node.address, cluster.ports.etcd));

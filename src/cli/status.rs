@@ -82,7 +82,7 @@ fn news(answer: &Live) -> Option<Vec<Value>> {
 
 /// Shows one answer. `begin` is called when everything is read, before the first line.
 fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> Exit {
-    let read = Reader::open(&config.journal).and_then(|reader| reader.recent_records(ROWS, None, &[]));
+    let read = Reader::open(&config.journal_dir).and_then(|reader| reader.recent_records(ROWS, None, &[]));
     begin();
     let (live, unanswered) = match answer {
         Some(Ok(states)) => (Some(states), None),
@@ -98,7 +98,7 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
         (Err(error), None) => return unread(&error),
     };
     let past = Past::of(rows.iter().rev());
-    let holder = crate::journal::holder(&config.journal);
+    let holder = crate::journal::holder(&config.journal_dir);
     let unwatched = live
         .as_deref()
         .map_or_else(Vec::new, |states| unwatched(config, states.iter().map(|state| state.cluster.as_str())));
@@ -115,7 +115,7 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
         return exit;
     }
     // Without events a daemon writes no row for days, but its sign of life is recent.
-    let last_ms = rows.first().map(|row| row.at_ms).max(alive::lived_until(&config.journal));
+    let last_ms = rows.first().map(|row| row.at_ms).max(alive::lived_until(&config.journal_dir));
     let now_ms = Clock::start().now().wall.0;
     let defib = again(config);
     if let Some(states) = live {
@@ -133,7 +133,7 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
         None => gone(last_ms, now_ms),
     };
     let watched: Vec<_> = config.clusters.iter().map(|one| compose::watched(one, config.clusters.len() > 1)).collect();
-    let states = recorded(&past, watched, !config.canaries.is_empty(), last_ms.unwrap_or(now_ms));
+    let states = recorded(&past, watched, !config.network_checks.is_empty(), last_ms.unwrap_or(now_ms));
     let around = (vec![first], vec![format!("MORE  {defib} history")]);
     screen(states, around, &past, &defib).iter().for_each(|line| show(line));
     exit
@@ -201,7 +201,7 @@ fn last_action(past: &Past) -> Option<String> {
 }
 
 fn live(config: &Config) -> Live {
-    Some(runtime().ok()?.block_on(Caller::new(&config.journal).get("status")))
+    Some(runtime().ok()?.block_on(Caller::new(&config.journal_dir).get("status")))
 }
 
 /// The first line if no process has locked the journal: how old the data is. Both times are Unix milliseconds; none:

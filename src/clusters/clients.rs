@@ -1,13 +1,13 @@
 //! The clients for everything that a configuration names, made once. The parts that observe (`observe`) and the parts
 //! that act (`execute`, the snapshots) borrow them. With a [`Clients`] each, they use different credentials.
 //!
-//! Not here: which client answers which question (`config::Cluster::sources`), and when defib asks.
+//! Not here: which client answers which question (`config::ClusterConfig::enabled_probes`), and when defib asks.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_config::{Cluster, Node, Vip};
+use defib_config::{ClusterConfig, NodeConfig, VipConfig};
 use defib_engine::observation::{ProbeKind, ProbeTarget};
 use tokio::sync::mpsc;
 
@@ -41,7 +41,7 @@ pub struct Clients {
 #[derive(Debug)]
 pub struct ClusterClients {
     /// The configuration of the cluster.
-    pub config: Cluster,
+    pub config: ClusterConfig,
     /// The credential for its API servers.
     pub kubernetes: Option<Arc<Kept>>,
     /// The credential for its etcd.
@@ -76,13 +76,13 @@ pub struct NodeClients {
 impl Clients {
     /// Makes the clients. Opens no file and dials no server.
     #[must_use]
-    pub fn new(clusters: &[Cluster]) -> Clients {
+    pub fn new(clusters: &[ClusterConfig]) -> Clients {
         Clients::sharing(clusters, &mut BTreeMap::new())
     }
 
     /// The same beside the clients of other clusters. `hypervisors`: those that are in use, by name.
     #[must_use]
-    pub fn sharing(clusters: &[Cluster], hypervisors: &mut BTreeMap<String, Arc<dyn Driver>>) -> Clients {
+    pub fn sharing(clusters: &[ClusterConfig], hypervisors: &mut BTreeMap<String, Arc<dyn Driver>>) -> Clients {
         let (suspect, suspicions) = mpsc::channel(SUSPICIONS_MAX);
         let mut all = BTreeMap::new();
         for cluster in clusters {
@@ -132,7 +132,7 @@ impl Clients {
 
 impl ClusterClients {
     fn new(
-        cluster: &Cluster,
+        cluster: &ClusterConfig,
         hypervisor: Option<Arc<dyn Driver>>,
         suspect: &mpsc::Sender<Suspicion>,
     ) -> ClusterClients {
@@ -157,13 +157,18 @@ impl ClusterClients {
                 continue;
             };
             let (cluster, name, talos) = (cluster.name.clone(), node.name.clone(), own.talos.clone());
-            own.vm =
-                Some(driver.machine(hypervisor::Node { cluster, name, vm: node.vm, talos, members: members.clone() }));
+            own.vm = Some(driver.machine(hypervisor::Node {
+                cluster,
+                name,
+                vm: node.vm_id,
+                talos,
+                members: members.clone(),
+            }));
         }
         clients
     }
 
-    fn of(&self, node: &Node, suspect: &mpsc::Sender<Suspicion>) -> NodeClients {
+    fn of(&self, node: &NodeConfig, suspect: &mpsc::Sender<Suspicion>) -> NodeClients {
         let cluster = &self.config;
         let at = |port| SocketAddr::new(node.address, port);
         let suspects = |kind| {
@@ -180,7 +185,7 @@ impl ClusterClients {
             let client = Member::new(Arc::clone(credential), at(cluster.ports.etcd));
             Arc::new(client.on_disconnect(suspects(ProbeKind::EtcdStatus)))
         };
-        let vip = cluster.vip.as_ref().and_then(Vip::ip);
+        let vip = cluster.vip.as_ref().and_then(VipConfig::ip);
         let talos = |credential: &Arc<Kept>| {
             Arc::new(Talos::new(Arc::clone(credential), at(cluster.ports.talos)).called(&node.name).with_vip(vip))
         };

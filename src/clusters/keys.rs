@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use defib_base::sanitize::format_error_chain;
 use defib_base::secret::{self, SecretError, SecretKind};
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
-use defib_config::MetricsListen;
+use defib_config::MetricsListenerConfig;
 use rustls::ServerConfig;
 use rustls::sign::SingleCertAndKey;
 use thiserror::Error;
@@ -43,18 +43,20 @@ pub enum KeysError {
 ///
 /// # Errors
 /// [`KeysError`], for the first file that cannot be used.
-pub fn read(listen: &MetricsListen) -> Result<Keys, KeysError> {
-    let tls = listen.pair.clone().map(|(certificate, key)| server(Part::File(certificate), Part::File(key)));
-    let token =
-        listen.token.as_deref().map(|token| secret::read_secret(token, SecretKind::Token).map_err(KeysError::Token));
+pub fn read(listen: &MetricsListenerConfig) -> Result<Keys, KeysError> {
+    let tls = listen.tls_files.clone().map(|(certificate, key)| server(Part::File(certificate), Part::File(key)));
+    let token = listen
+        .token_file
+        .as_deref()
+        .map(|token| secret::read_secret(token, SecretKind::Token).map_err(KeysError::Token));
     Ok(Keys { tls: tls.transpose()?, token: token.transpose()? })
 }
 
 /// Why a Prometheus cannot read the metrics now: a file cannot be used, or it would refuse the certificate's dates.
 #[must_use]
-pub fn fault(listen: &MetricsListen) -> Option<KeysError> {
+pub fn fault(listen: &MetricsListenerConfig) -> Option<KeysError> {
     read(listen).err().or_else(|| {
-        let (file, key) = listen.pair.clone()?;
+        let (file, key) = listen.tls_files.clone()?;
         let pair = certified(Part::File(file.clone()), Part::File(key)).ok()?;
         match (validity(pair.cert.first()?)?, SystemTime::now()) {
             ((from, _), now) if now < from => Some(TlsError::NotYet { file, from }.into()),
@@ -64,7 +66,7 @@ pub fn fault(listen: &MetricsListen) -> Option<KeysError> {
 }
 
 /// Reports the [`fault`] as a broken safety net, until it is dropped.
-pub async fn watch(listen: MetricsListen) {
+pub async fn watch(listen: MetricsListenerConfig) {
     let net = SubsystemHealthReporter::new(SubsystemKind::MetricsListen, &listen.address.to_string());
     loop {
         let files = listen.clone();

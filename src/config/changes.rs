@@ -1,47 +1,47 @@
-//! The differences between two configurations, key by key, as people wrote them.
+//! Key-by-key differences between two configurations, as written in their files.
 //!
-//! The trees of both files are compared, so a new key of the configuration needs no code here. List entries with names
-//! are compared by name. Left out: the files that a configuration names.
+//! Compares the YAML trees, so a new configuration key needs no code here. Named list entries are matched by name. Does
+//! not compare the files that a configuration refers to.
 
 use std::collections::BTreeMap;
 
 use defib_base::yaml::{self, YamlEntry, YamlErrors, YamlNode, YamlReader, YamlValue};
 
-use super::{Cluster, Config};
+use super::{ClusterConfig, Config};
 
-/// The greatest number of differences that are listed. The others are only counted.
-const TOLD_MAX: usize = 40;
-/// The greatest number of characters of a value that are shown.
-const SHOWN_CHARS: usize = 60;
+/// The maximum number of differences listed. The rest are only counted.
+const MAX_CHANGES_LISTED: usize = 40;
+/// The maximum number of characters shown of a value.
+const MAX_VALUE_CHARS: usize = 60;
 
-/// The differences, a line each: `clusters.prod.arm: not set → [restart-kubelet]`.
+/// Returns one line per difference: `clusters.prod.arm: not set → [restart-kubelet]`.
 #[must_use]
-pub fn changes(old: &Config, new: &Config) -> Vec<String> {
+pub fn list_changes(old: &Config, new: &Config) -> Vec<String> {
     let tree = |config: &Config| yaml::parse(&YamlReader::new(&config.file, &config.text));
-    let mut told = Vec::new();
-    differ("", tree(old).as_ref(), tree(new).as_ref(), &mut told);
-    let more = told.len().saturating_sub(TOLD_MAX);
-    told.truncate(TOLD_MAX);
-    told.extend((more > 0).then(|| format!("{more} more changes")));
-    told
+    let mut lines = Vec::new();
+    diff_nodes("", tree(old).as_ref(), tree(new).as_ref(), &mut lines);
+    let omitted = lines.len().saturating_sub(MAX_CHANGES_LISTED);
+    lines.truncate(MAX_CHANGES_LISTED);
+    lines.extend((omitted > 0).then(|| format!("{omitted} more changes")));
+    lines
 }
 
-/// Checks that only keys differ that can change while defib runs.
+/// Checks that the configurations differ only in keys that can be reloaded.
 ///
 /// # Errors
-/// The keys that need a restart of defib, each at its place.
-pub fn only_at_a_start(old: &Config, new: &Config) -> Result<(), YamlErrors> {
-    let fixed = [
-        ("journal", old.journal != new.journal),
+/// The keys that require a restart, each with its position.
+pub fn check_reloadable(old: &Config, new: &Config) -> Result<(), YamlErrors> {
+    let restart_keys = [
+        ("journal", old.journal_dir != new.journal_dir),
         ("listen", old.listen != new.listen),
         ("metrics-listen", old.metrics_listen != new.metrics_listen),
         ("metrics", old.full_metrics != new.full_metrics),
         ("logs", old.logs != new.logs),
-        ("names", old.names != new.names),
+        ("names", old.host_names != new.host_names),
     ];
     let walk = YamlReader::new(&new.file, &new.text);
     let root = yaml::parse(&walk);
-    for (key, _) in fixed.iter().filter(|(_, differs)| *differs) {
+    for (key, _) in restart_keys.iter().filter(|(_, differs)| *differs) {
         let text = format!("`{key}` cannot change while defib runs; restart defib to change it");
         match root.as_ref().and_then(|root| root.get(key)) {
             Some(node) => walk.error(node.position, text),
@@ -51,98 +51,98 @@ pub fn only_at_a_start(old: &Config, new: &Config) -> Result<(), YamlErrors> {
     walk.finish(Some(()))
 }
 
-impl Cluster {
-    /// Whether the machines and their addresses are the same. Then earlier observations still count.
+impl ClusterConfig {
+    /// Returns whether the nodes, addresses and ports are the same, in which case earlier observations remain valid.
     #[must_use]
-    pub fn is_where_it_was(&self, other: &Cluster) -> bool {
-        let machines = |cluster: &Cluster| -> Vec<_> {
+    pub fn has_same_addresses(&self, other: &ClusterConfig) -> bool {
+        let machines = |cluster: &ClusterConfig| -> Vec<_> {
             cluster.nodes.iter().map(|node| (node.name.clone(), node.address)).collect()
         };
-        let endpoint = |cluster: &Cluster| cluster.vip.as_ref().map(|vip| vip.address.clone());
+        let endpoint = |cluster: &ClusterConfig| cluster.vip.as_ref().map(|vip| vip.address.clone());
         (machines(self), endpoint(self), self.ports) == (machines(other), endpoint(other), other.ports)
     }
 
-    /// Whether the probes stay the same. The allowed actions may differ.
+    /// Returns whether both clusters are probed the same way. The allowed actions may differ.
     #[must_use]
-    pub fn is_asked_as(&self, other: &Cluster) -> bool {
-        let asked = |cluster: &Cluster| Cluster {
-            arm: Vec::new(),
-            arm_unproven: Vec::new(),
+    pub fn has_same_probes(&self, other: &ClusterConfig) -> bool {
+        let probe_settings = |cluster: &ClusterConfig| ClusterConfig {
+            allowed_playbooks: Vec::new(),
+            allowed_unproven: Vec::new(),
             maintenance: Vec::new(),
             thresholds: Default::default(),
-            lifeline: None,
+            api_fallback: None,
             owner: None,
             runbook: None,
             ..cluster.clone()
         };
-        asked(self) == asked(other)
+        probe_settings(self) == probe_settings(other)
     }
 }
 
-fn differ(at: &str, old: Option<&YamlNode>, new: Option<&YamlNode>, told: &mut Vec<String>) {
-    let (old, new) = (old.filter(says), new.filter(says));
-    if let (Some(was), Some(is)) = (old.and_then(named), new.and_then(named)) {
-        let gone = was.iter().filter(|(name, _)| value(&is, name).is_none());
-        for (name, _) in is.iter().chain(gone) {
-            let at = if at.is_empty() { (*name).to_owned() } else { format!("{at}.{name}") };
-            differ(&at, value(&was, name), value(&is, name), told);
+fn diff_nodes(path: &str, old: Option<&YamlNode>, new: Option<&YamlNode>, lines: &mut Vec<String>) {
+    let (old, new) = (old.filter(is_set), new.filter(is_set));
+    if let (Some(before), Some(after)) = (old.and_then(named_children), new.and_then(named_children)) {
+        let removed = before.iter().filter(|(name, _)| find_child(&after, name).is_none());
+        for (name, _) in after.iter().chain(removed) {
+            let path = if path.is_empty() { (*name).to_owned() } else { format!("{path}.{name}") };
+            diff_nodes(&path, find_child(&before, name), find_child(&after, name), lines);
         }
         return;
     }
-    let (was, is) = (old.map(shown), new.map(shown));
-    if was != is {
-        let said = |text: Option<String>| text.map_or_else(|| "not set".to_owned(), |text| cut(&text));
-        told.push(format!("{at}: {} → {}", said(was), said(is)));
+    let (before, after) = (old.map(to_flow_style), new.map(to_flow_style));
+    if before != after {
+        let display = |text: Option<String>| text.map_or_else(|| "not set".to_owned(), |text| truncate_value(&text));
+        lines.push(format!("{path}: {} → {}", display(before), display(after)));
     }
 }
 
-/// Whether the value is more than nothing: a key without a value counts as not set.
-fn says(node: &&YamlNode) -> bool {
+/// A key without a value counts as not set.
+fn is_set(node: &&YamlNode) -> bool {
     !matches!(node.value, YamlValue::Null)
 }
 
-/// The values of a map by key, or the maps in a list by name; none for anything else.
-fn named(node: &YamlNode) -> Option<Vec<(&str, &YamlNode)>> {
+/// Returns a map's values by key, or a list's maps by name. `None` for anything else.
+fn named_children(node: &YamlNode) -> Option<Vec<(&str, &YamlNode)>> {
     match &node.value {
         YamlValue::Map(entries) => {
             Some(entries.iter().map(|YamlEntry { key, value, .. }| (key.as_str(), value)).collect())
         }
         YamlValue::List(items) if !items.is_empty() => {
-            items.iter().map(|item| Some((text(item.get("name")?)?, item))).collect()
+            items.iter().map(|item| Some((as_text(item.get("name")?)?, item))).collect()
         }
         _ => None,
     }
 }
 
-fn value<'n>(all: &[(&str, &'n YamlNode)], name: &str) -> Option<&'n YamlNode> {
-    all.iter().find(|(one, _)| *one == name).map(|(_, node)| *node)
+fn find_child<'n>(children: &[(&str, &'n YamlNode)], name: &str) -> Option<&'n YamlNode> {
+    children.iter().find(|(key, _)| *key == name).map(|(_, node)| *node)
 }
 
-fn text(node: &YamlNode) -> Option<&str> {
+fn as_text(node: &YamlNode) -> Option<&str> {
     match &node.value {
         YamlValue::Scalar(text) => Some(text),
         _ => None,
     }
 }
 
-/// A value on one line, as YAML writes it.
-fn shown(node: &YamlNode) -> String {
+/// Formats a value in YAML flow style.
+fn to_flow_style(node: &YamlNode) -> String {
     match &node.value {
         YamlValue::Null => "not set".to_owned(),
         YamlValue::Scalar(text) => text.clone(),
-        YamlValue::List(items) => format!("[{}]", items.iter().map(shown).collect::<Vec<_>>().join(", ")),
+        YamlValue::List(items) => format!("[{}]", items.iter().map(to_flow_style).collect::<Vec<_>>().join(", ")),
         YamlValue::Map(entries) => {
             // Sorted by key, so that maps with the same content look the same.
-            let all: BTreeMap<&str, &YamlNode> =
+            let sorted: BTreeMap<&str, &YamlNode> =
                 entries.iter().map(|entry| (entry.key.as_str(), &entry.value)).collect();
-            let all = all.iter().map(|(key, value)| format!("{key}: {}", shown(value)));
-            format!("{{ {} }}", all.collect::<Vec<_>>().join(", "))
+            let sorted = sorted.iter().map(|(key, value)| format!("{key}: {}", to_flow_style(value)));
+            format!("{{ {} }}", sorted.collect::<Vec<_>>().join(", "))
         }
     }
 }
 
-fn cut(text: &str) -> String {
-    match text.char_indices().nth(SHOWN_CHARS) {
+fn truncate_value(text: &str) -> String {
+    match text.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
@@ -151,22 +151,22 @@ fn cut(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Draft;
+    use crate::ParsedConfig;
 
-    fn config(text: &str) -> Config {
-        Draft::new(std::path::Path::new("defib.yaml"), text).end().unwrap()
+    fn parse_config(text: &str) -> Config {
+        ParsedConfig::new(std::path::Path::new("defib.yaml"), text).finish().unwrap()
     }
 
     const OLD: &str = "mode: observe\nclusters:\n  - { name: prod, nodes: [{ name: cp1, address: 192.0.2.1 }] }\n  - { name: \
                        edge, nodes: [{ name: e1, address: 192.0.2.9 }] }\n";
 
     #[test]
-    fn each_difference_is_told_by_its_key_and_the_order_of_keys_is_none() {
+    fn lists_changes_by_key_and_ignores_key_order() {
         let new = "clusters:\n  - name: prod\n    arm: [restart-kubelet]\n    nodes: [{ address: 192.0.2.2, name: cp1 }]\n  \
                    - name: new\n    nodes: [{ name: n1, address: 192.0.2.5 }]\nmode: act\n";
-        let told = changes(&config(OLD), &config(new));
+        let lines = list_changes(&parse_config(OLD), &parse_config(new));
         assert_eq!(
-            told,
+            lines,
             [
                 "clusters.prod.arm: not set → [restart-kubelet]",
                 "clusters.prod.nodes.cp1.address: 192.0.2.1 → 192.0.2.2",
@@ -175,32 +175,36 @@ mod tests {
                 "mode: observe → act",
             ]
         );
-        assert_eq!(changes(&config(OLD), &config(&format!("# A comment.\n{OLD}canaries:\n"))), [""; 0]);
+        assert_eq!(
+            list_changes(&parse_config(OLD), &parse_config(&format!("# A comment.\n{OLD}canaries:\n"))),
+            [""; 0]
+        );
     }
 
     #[test]
-    fn what_only_a_start_can_change_is_named_with_its_line() {
-        let (old, new) = (config(OLD), config(&format!("{OLD}listen: 127.0.0.1:9999\n")));
-        let refused = only_at_a_start(&old, &new).unwrap_err().to_string();
-        assert!(refused.starts_with("defib.yaml:5:9: `listen` cannot change while defib runs; restart"), "{refused}");
-        let refused = only_at_a_start(&new, &old).unwrap_err().to_string();
-        assert_eq!(refused, "defib.yaml: `listen` cannot change while defib runs; restart defib to change it");
-        assert!(only_at_a_start(&old, &config(&OLD.replace("observe", "act"))).is_ok());
+    fn reports_non_reloadable_key_with_its_line() {
+        let (old, new) = (parse_config(OLD), parse_config(&format!("{OLD}listen: 127.0.0.1:9999\n")));
+        let error = check_reloadable(&old, &new).unwrap_err().to_string();
+        assert!(error.starts_with("defib.yaml:5:9: `listen` cannot change while defib runs; restart"), "{error}");
+        let error = check_reloadable(&new, &old).unwrap_err().to_string();
+        assert_eq!(error, "defib.yaml: `listen` cannot change while defib runs; restart defib to change it");
+        assert!(check_reloadable(&old, &parse_config(&OLD.replace("observe", "act"))).is_ok());
     }
 
     #[test]
-    fn what_may_be_done_changes_nothing_of_what_is_asked() {
-        let one = |lines: &str| {
+    fn allowed_playbooks_do_not_affect_probes() {
+        let cluster_with = |lines: &str| {
             let text = format!("clusters:\n  - name: prod\n    nodes: [{{ name: cp1, address: 192.0.2.1 }}]\n{lines}");
-            config(&text).clusters.remove(0)
+            parse_config(&text).clusters.remove(0)
         };
-        let (old, armed, vip) = (one(""), one("    arm: [restart-kubelet]\n"), one("    vip: 192.0.2.100\n"));
-        assert!(old.is_asked_as(&armed) && old.is_where_it_was(&armed));
-        assert!(!old.is_asked_as(&vip) && !old.is_where_it_was(&vip));
-        let etcd = one("    etcd: { ca: a, certificate: b, key: c }\n");
-        assert!(!old.is_asked_as(&etcd) && old.is_where_it_was(&etcd));
-        let mut named = old.clone();
-        named.nodes[0].vm = Some(101);
-        assert!(!old.is_asked_as(&named) && old.is_where_it_was(&named));
+        let (old, allowed, vip) =
+            (cluster_with(""), cluster_with("    arm: [restart-kubelet]\n"), cluster_with("    vip: 192.0.2.100\n"));
+        assert!(old.has_same_probes(&allowed) && old.has_same_addresses(&allowed));
+        assert!(!old.has_same_probes(&vip) && !old.has_same_addresses(&vip));
+        let etcd = cluster_with("    etcd: { ca: a, certificate: b, key: c }\n");
+        assert!(!old.has_same_probes(&etcd) && old.has_same_addresses(&etcd));
+        let mut with_vm = old.clone();
+        with_vm.nodes[0].vm_id = Some(101);
+        assert!(!old.has_same_probes(&with_vm) && old.has_same_addresses(&with_vm));
     }
 }

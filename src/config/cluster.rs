@@ -6,114 +6,129 @@ use std::path::Path;
 use defib_base::yaml::{self, SourcePosition, YamlMap, YamlReader};
 use defib_engine::threshold::ThresholdOverrides;
 
-use super::fields::{path, single};
-use super::hypervisors::Named;
-use super::keys::{self, names};
-use super::lifeline::{self, Places};
+use super::api_fallback::{self, FallbackPositions};
+use super::fields::{check_unicast, parse_path};
+use super::hypervisors::HypervisorsByName;
+use super::keys::{self, key_names};
 use super::maintenance;
 use super::snapshots;
 use super::thresholds;
-use super::vip::{self, Vip};
-use super::{Cluster, ClusterApi, Credential, EtcdMetrics, Hypervisor, KubeconfigUser, Kubernetes, Node, Ports, Talos};
+use super::vip::{self, VipConfig};
+use super::{
+    ClusterApiConfig, ClusterConfig, EtcdMetricsConfig, HypervisorConfig, KubeconfigUser, KubernetesCredential,
+    NodeConfig, NodePorts, PemFilePaths, TalosCredential,
+};
 
-/// With more voters etcd is slower and no safer.
-pub(super) const NODES_MAX: usize = 9;
-/// The same limit as for the files in a folder of playbooks.
-pub(super) const ARM_MAX: usize = 64;
-/// The most characters of `owner` and `runbook`.
-const LINE_MAX: usize = 300;
-const PORTS: Ports = Ports { apiserver: 6443, etcd: 2379, talos: 50000 };
+/// With more voters, etcd is slower and no safer.
+pub(super) const MAX_NODES: usize = 9;
+/// The same limit as for the files in a playbook directory.
+pub(super) const MAX_ALLOWED_PLAYBOOKS: usize = 64;
+/// The maximum length of `owner` and `runbook`, in characters.
+const MAX_LINE_CHARS: usize = 300;
+const DEFAULT_PORTS: NodePorts = NodePorts { apiserver: 6443, etcd: 2379, talos: 50000 };
 
-/// The range of ids that Proxmox gives to VMs.
-pub(super) const VM_LEAST: usize = 100;
-pub(super) const VM_MOST: usize = 999_999_999;
+/// The range of Proxmox VM IDs.
+pub(super) const MIN_VM_ID: usize = 100;
+pub(super) const MAX_VM_ID: usize = 999_999_999;
 
-/// Values of the whole file that clusters use.
-pub(super) struct Whole<'a> {
-    /// The folder of the file.
-    pub(super) folder: &'a Path,
+/// File-wide settings that clusters use.
+pub(super) struct GlobalSettings<'a> {
+    /// The directory of the configuration file.
+    pub(super) base_dir: &'a Path,
     pub(super) thresholds: &'a ThresholdOverrides,
-    pub(super) hypervisors: &'a Named,
-    /// The journal's folder, if logs are received.
-    pub(super) logs: Option<&'a Path>,
+    pub(super) hypervisors: &'a HypervisorsByName,
+    /// The journal directory, if the log receiver is enabled.
+    pub(super) logs_dir: Option<&'a Path>,
 }
 
-/// A cluster, as far as it could be read, and the places of its parts.
-pub(super) struct Read {
-    pub(super) cluster: Cluster,
-    /// None if the name could not be read. Then the name is empty, and is not compared with others.
-    pub(super) name_place: Option<SourcePosition>,
-    pub(super) vip_place: Option<SourcePosition>,
+/// A possibly incomplete cluster and the source positions of its parts.
+pub(super) struct ParsedCluster {
+    pub(super) cluster: ClusterConfig,
+    /// `None` if the name could not be parsed. The name is then empty and is not checked for uniqueness.
+    pub(super) name_position: Option<SourcePosition>,
+    pub(super) vip_position: Option<SourcePosition>,
     /// One for each node.
-    pub(super) address_places: Vec<SourcePosition>,
-    /// The VMs that its nodes name, such as `101 of rack1`.
+    pub(super) address_positions: Vec<SourcePosition>,
+    /// The VMs that the nodes refer to, such as `101 of rack1`.
     pub(super) vms: Vec<(String, SourcePosition)>,
     /// One for each playbook in `arm`, then one for each in `arm-unproven`.
-    pub(super) arm_places: Vec<SourcePosition>,
-    pub(super) lifeline_places: Places,
+    pub(super) allowed_positions: Vec<SourcePosition>,
+    pub(super) fallback_positions: FallbackPositions,
 }
 
-/// Reads one entry. Parts that cannot be read are left out, and reported to `walk`.
-pub(super) fn read(walk: &YamlReader<'_>, node: &yaml::YamlNode, whole: &Whole<'_>) -> Option<Read> {
-    let Whole { folder, thresholds: usual, hypervisors, logs } = *whole;
-    let map = walk.map(node, "a cluster", &names(keys::CLUSTER))?;
+/// Parses one entry. Invalid parts are omitted and reported to `walk`.
+pub(super) fn parse_cluster(
+    walk: &YamlReader<'_>,
+    node: &yaml::YamlNode,
+    globals: &GlobalSettings<'_>,
+) -> Option<ParsedCluster> {
+    let GlobalSettings { base_dir, thresholds: defaults, hypervisors, logs_dir: logs } = *globals;
+    let map = walk.map(node, "a cluster", &key_names(keys::CLUSTER))?;
     let name_node = walk.required(&map, "name");
     let name = name_node.and_then(|node| walk.name(node, "cluster name"));
     let vip_node = map.get("vip");
-    let vip = vip::read(walk, &map, PORTS.apiserver);
-    let taken = vip.as_ref().and_then(Vip::socket).zip(vip_node.map(|node| node.position));
-    let beneath = map.get("hypervisor").and_then(|node| hypervisor(walk, node, hypervisors));
-    let placed = walk.required(&map, "nodes").map_or_else(Vec::new, |node| nodes(walk, node, taken));
-    let vms = vms(walk, &map, beneath.as_ref(), &placed);
-    let (nodes, address_places) = placed.into_iter().map(|one| (one.node, one.address)).unzip();
-    let listed = |key: &str| map.get(key).map_or_else(Vec::new, |node| arm(walk, node));
-    let (armed, unproven) = (listed("arm"), listed("arm-unproven"));
-    walk.check_unique("playbook", armed.iter().chain(&unproven).map(|(name, place)| (name, *place)));
-    let maintenance = map.get("maintenance").map_or_else(Vec::new, |node| maintenance::read(walk, node));
-    let thresholds = map.get("thresholds").map_or_else(|| usual.clone(), |node| thresholds::read(walk, node, usual));
-    let asked = map.get("kubernetes").is_some();
-    let lifeline = map.get("lifeline").map(|node| lifeline::read(walk, node, folder, asked));
-    let (lifeline, lifeline_places) = lifeline.unwrap_or_default();
-    let arm_places = armed.iter().chain(&unproven).map(|(_, place)| *place).collect();
-    let playbooks = |armed: Vec<(String, SourcePosition)>| armed.into_iter().map(|(name, _)| name).collect();
-    let snapshots =
-        map.get("snapshots").and_then(|node| snapshots::read(walk, node, folder, map.get("etcd").is_some()));
-    let ports = ports(walk, &map);
-    let etcd = credential(walk, &map, "etcd", folder);
-    Some(Read {
-        name_place: name_node.filter(|_| name.is_some()).map(|node| node.position),
-        vip_place: vip_node.map(|node| node.position),
-        address_places,
+    let vip = vip::parse_vip(walk, &map, DEFAULT_PORTS.apiserver);
+    let vip_socket = vip.as_ref().and_then(VipConfig::socket_addr).zip(vip_node.map(|node| node.position));
+    let named_hypervisor = map.get("hypervisor").and_then(|node| parse_hypervisor_ref(walk, node, hypervisors));
+    let parsed_nodes = walk.required(&map, "nodes").map_or_else(Vec::new, |node| parse_nodes(walk, node, vip_socket));
+    let vms = collect_vms(walk, &map, named_hypervisor.as_ref(), &parsed_nodes);
+    let (nodes, address_positions) =
+        parsed_nodes.into_iter().map(|parsed| (parsed.node, parsed.address_position)).unzip();
+    let playbook_list = |key: &str| map.get(key).map_or_else(Vec::new, |node| parse_allowed_playbooks(walk, node));
+    let (allowed, unproven) = (playbook_list("arm"), playbook_list("arm-unproven"));
+    walk.check_unique("playbook", allowed.iter().chain(&unproven).map(|(name, position)| (name, *position)));
+    let maintenance = map.get("maintenance").map_or_else(Vec::new, |node| maintenance::parse_maintenance(walk, node));
+    let thresholds = map
+        .get("thresholds")
+        .map_or_else(|| defaults.clone(), |node| thresholds::parse_thresholds(walk, node, defaults));
+    let has_kubernetes = map.get("kubernetes").is_some();
+    let fallback =
+        map.get("lifeline").map(|node| api_fallback::parse_api_fallback(walk, node, base_dir, has_kubernetes));
+    let (fallback, fallback_positions) = fallback.unwrap_or_default();
+    let allowed_positions = allowed.iter().chain(&unproven).map(|(_, position)| *position).collect();
+    let playbook_names = |allowed: Vec<(String, SourcePosition)>| allowed.into_iter().map(|(name, _)| name).collect();
+    let snapshots = map
+        .get("snapshots")
+        .and_then(|node| snapshots::parse_snapshots(walk, node, base_dir, map.get("etcd").is_some()));
+    let ports = parse_ports(walk, &map);
+    let etcd = parse_credential(walk, &map, "etcd", base_dir);
+    Some(ParsedCluster {
+        name_position: name_node.filter(|_| name.is_some()).map(|node| node.position),
+        vip_position: vip_node.map(|node| node.position),
+        address_positions,
         vms,
-        arm_places,
-        lifeline_places,
-        cluster: Cluster {
-            cluster_api: cluster_api(walk, &map, folder, name.as_deref()),
+        allowed_positions,
+        fallback_positions,
+        cluster: ClusterConfig {
+            cluster_api: parse_cluster_api(walk, &map, base_dir, name.as_deref()),
             name: name.unwrap_or_default(),
             vip,
             nodes,
             ports,
-            kubernetes: kubernetes(walk, &map, folder),
-            etcd_metrics: etcd_metrics(walk, &map, etcd.is_some(), ports.etcd),
+            kubernetes: parse_kubernetes(walk, &map, base_dir),
+            etcd_metrics: parse_etcd_metrics(walk, &map, etcd.is_some(), ports.etcd),
             etcd,
-            talos: talos(walk, &map, folder),
-            hypervisor: beneath.and_then(|(_, hypervisor)| hypervisor),
-            arm: playbooks(armed),
-            arm_unproven: playbooks(unproven),
+            talos: parse_talos(walk, &map, base_dir),
+            hypervisor: named_hypervisor.and_then(|(_, hypervisor)| hypervisor),
+            allowed_playbooks: playbook_names(allowed),
+            allowed_unproven: playbook_names(unproven),
             maintenance,
             thresholds,
             snapshots,
-            lifeline,
-            logs: logs.map(Path::to_owned),
-            owner: line(walk, &map, "owner"),
-            runbook: line(walk, &map, "runbook"),
+            api_fallback: fallback,
+            logs_dir: logs.map(Path::to_owned),
+            owner: parse_single_line(walk, &map, "owner"),
+            runbook: parse_single_line(walk, &map, "runbook"),
         },
     })
 }
 
-/// The hypervisor of the cluster's machines, with its name under `hypervisors`. The inner value is none if that entry
-/// has mistakes.
-fn hypervisor(walk: &YamlReader<'_>, node: &yaml::YamlNode, known: &Named) -> Option<(String, Option<Hypervisor>)> {
+/// Returns the name under `hypervisors` and the hypervisor itself. The inner value is `None` if that entry is invalid.
+fn parse_hypervisor_ref(
+    walk: &YamlReader<'_>,
+    node: &yaml::YamlNode,
+    known: &HypervisorsByName,
+) -> Option<(String, Option<HypervisorConfig>)> {
     let name = walk.text(node, "hypervisor")?;
     if known.is_empty() {
         walk.error(
@@ -122,65 +137,79 @@ fn hypervisor(walk: &YamlReader<'_>, node: &yaml::YamlNode, known: &Named) -> Op
         );
         return None;
     }
-    let find = |name: &str| known.iter().find(|(one, _)| one == name).cloned();
+    let find = |name: &str| known.iter().find(|(candidate, _)| candidate == name).cloned();
     walk.keyword(node.position, name, "hypervisor", find, known.iter().map(|(name, _)| name.as_str()))
 }
 
-/// The VMs that the nodes name.
-fn vms(
+/// Returns the VMs that the nodes refer to.
+fn collect_vms(
     walk: &YamlReader<'_>,
     map: &YamlMap<'_>,
-    beneath: Option<&(String, Option<Hypervisor>)>,
-    nodes: &[Placed],
+    named_hypervisor: Option<&(String, Option<HypervisorConfig>)>,
+    nodes: &[ParsedNode],
 ) -> Vec<(String, SourcePosition)> {
     let mut vms = Vec::new();
-    for (vm, place) in nodes.iter().filter_map(|one| one.node.vm.zip(one.vm)) {
-        match beneath {
-            Some((hypervisor, _)) => vms.push((format!("{vm} of {hypervisor}"), place)),
+    for (vm, position) in nodes.iter().filter_map(|parsed| parsed.node.vm_id.zip(parsed.vm_position)) {
+        match named_hypervisor {
+            Some((hypervisor, _)) => vms.push((format!("{vm} of {hypervisor}"), position)),
             None if map.get("hypervisor").is_some() => {}
-            None => walk.error(place, "vm needs the key \"hypervisor\" in its cluster".to_owned()),
+            None => walk.error(position, "vm needs the key \"hypervisor\" in its cluster".to_owned()),
         }
     }
     vms
 }
 
-/// A node, with the places of its address and its VM.
-struct Placed {
-    node: Node,
-    address: SourcePosition,
-    vm: Option<SourcePosition>,
+/// A node with the source positions of its address and VM ID.
+struct ParsedNode {
+    node: NodeConfig,
+    address_position: SourcePosition,
+    vm_position: Option<SourcePosition>,
 }
 
-fn nodes(walk: &YamlReader<'_>, node: &yaml::YamlNode, vip: Option<(SocketAddr, SourcePosition)>) -> Vec<Placed> {
+fn parse_nodes(
+    walk: &YamlReader<'_>,
+    node: &yaml::YamlNode,
+    vip: Option<(SocketAddr, SourcePosition)>,
+) -> Vec<ParsedNode> {
     let items = walk.list(node, "nodes").unwrap_or_default();
     if items.is_empty() {
         walk.error(node.position, "nodes is empty; a cluster has at least one".to_owned());
     }
-    if items.len() > NODES_MAX {
-        let text = format!("{} nodes are more than {NODES_MAX}; only control-plane nodes are watched", items.len());
+    if items.len() > MAX_NODES {
+        let text = format!("{} nodes are more than {MAX_NODES}; only control-plane nodes are watched", items.len());
         walk.error(node.position, text);
         return Vec::new();
     }
-    let mut called = Vec::new();
+    let mut node_names = Vec::new();
     let mut addresses = Vec::new();
     let mut nodes = Vec::new();
     for item in items {
-        let Some(map) = walk.map(item, "a node", &names(keys::NODE)) else { continue };
-        let name = walk.required(&map, "name").and_then(|at| Some((walk.name(at, "node name")?, at.position)));
-        let address = walk.required(&map, "address").and_then(|at| Some((address(walk, at, vip)?, at.position)));
-        let vm = map.get("vm").and_then(|at| Some((vm(walk, at)?, at.position))).unzip();
-        called.extend(name.clone());
+        let Some(map) = walk.map(item, "a node", &key_names(keys::NODE)) else { continue };
+        let name = walk.required(&map, "name").and_then(|value| Some((walk.name(value, "node name")?, value.position)));
+        let address = walk
+            .required(&map, "address")
+            .and_then(|value| Some((parse_node_address(walk, value, vip)?, value.position)));
+        let vm = map.get("vm").and_then(|value| Some((parse_vm_id(walk, value)?, value.position))).unzip();
+        node_names.extend(name.clone());
         addresses.extend(address);
-        if let (Some((name, _)), Some((address, place))) = (name, address) {
-            nodes.push(Placed { node: Node { name, address, vm: vm.0 }, address: place, vm: vm.1 });
+        if let (Some((name, _)), Some((address, position))) = (name, address) {
+            nodes.push(ParsedNode {
+                node: NodeConfig { name, address, vm_id: vm.0 },
+                address_position: position,
+                vm_position: vm.1,
+            });
         }
     }
-    walk.check_unique("node name", called);
+    walk.check_unique("node name", node_names);
     walk.check_unique("node address", addresses);
     nodes
 }
 
-fn address(walk: &YamlReader<'_>, node: &yaml::YamlNode, vip: Option<(SocketAddr, SourcePosition)>) -> Option<IpAddr> {
+fn parse_node_address(
+    walk: &YamlReader<'_>,
+    node: &yaml::YamlNode,
+    vip: Option<(SocketAddr, SourcePosition)>,
+) -> Option<IpAddr> {
     let address: IpAddr = walk.parse(node, "node address", "an address such as 192.0.2.1, without a port")?;
     let address = address.to_canonical();
     if let Some((_, SourcePosition { line, .. })) = vip.filter(|(vip, _)| vip.ip() == address) {
@@ -188,72 +217,80 @@ fn address(walk: &YamlReader<'_>, node: &yaml::YamlNode, vip: Option<(SocketAddr
         walk.error(node.position, text);
         return None;
     }
-    single(walk, node.position, "node address", address).then_some(address)
+    check_unicast(walk, node.position, "node address", address).then_some(address)
 }
 
-fn vm(walk: &YamlReader<'_>, node: &yaml::YamlNode) -> Option<u64> {
-    let form = "a VM's id, such as 101";
-    let id: usize = walk.parse(node, "vm", form)?;
-    if !(VM_LEAST..=VM_MOST).contains(&id) {
-        walk.error(node.position, format!("vm {id} is not {form}: Proxmox begins with {VM_LEAST}"));
+fn parse_vm_id(walk: &YamlReader<'_>, node: &yaml::YamlNode) -> Option<u64> {
+    let expected = "a VM's id, such as 101";
+    let id: usize = walk.parse(node, "vm", expected)?;
+    if !(MIN_VM_ID..=MAX_VM_ID).contains(&id) {
+        walk.error(node.position, format!("vm {id} is not {expected}: Proxmox begins with {MIN_VM_ID}"));
         return None;
     }
     u64::try_from(id).ok()
 }
 
-fn arm(walk: &YamlReader<'_>, node: &yaml::YamlNode) -> Vec<(String, SourcePosition)> {
-    let items = walk.list_up_to(node, "arm", ARM_MAX).unwrap_or_default();
+fn parse_allowed_playbooks(walk: &YamlReader<'_>, node: &yaml::YamlNode) -> Vec<(String, SourcePosition)> {
+    let items = walk.list_up_to(node, "arm", MAX_ALLOWED_PLAYBOOKS).unwrap_or_default();
     items.iter().filter_map(|item| Some((walk.name(item, "playbook name")?, item.position))).collect()
 }
 
-fn ports(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Ports {
-    let Some(map) = map.get("ports").and_then(|node| walk.map(node, "ports", &names(keys::PORTS))) else {
-        return PORTS;
+fn parse_ports(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> NodePorts {
+    let Some(map) = map.get("ports").and_then(|node| walk.map(node, "ports", &key_names(keys::PORTS))) else {
+        return DEFAULT_PORTS;
     };
-    let port = |key: &str, usual: u16| {
-        let Some(node) = map.get(key) else { return usual };
-        walk.parse(node, key, "a port from 1 to 65535").map_or(usual, std::num::NonZeroU16::get)
+    let port = |key: &str, default_port: u16| {
+        let Some(node) = map.get(key) else { return default_port };
+        walk.parse(node, key, "a port from 1 to 65535").map_or(default_port, std::num::NonZeroU16::get)
     };
-    Ports {
-        apiserver: port("apiserver", PORTS.apiserver),
-        etcd: port("etcd", PORTS.etcd),
-        talos: port("talos", PORTS.talos),
+    NodePorts {
+        apiserver: port("apiserver", DEFAULT_PORTS.apiserver),
+        etcd: port("etcd", DEFAULT_PORTS.etcd),
+        talos: port("talos", DEFAULT_PORTS.talos),
     }
 }
 
 /// `{ ca, certificate, key }` or `{ kubeconfig, context }`.
-fn kubernetes(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path) -> Option<Kubernetes> {
+fn parse_kubernetes(walk: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<KubernetesCredential> {
     let node = map.get("kubernetes")?;
-    let all = walk.map(node, "a credential", &names(keys::KUBERNETES))?;
-    if all.get("kubeconfig").is_none() && all.get("context").is_none() {
-        return pem(walk, &all, folder).map(Kubernetes::Pem);
+    let fields = walk.map(node, "a credential", &key_names(keys::KUBERNETES))?;
+    if fields.get("kubeconfig").is_none() && fields.get("context").is_none() {
+        return parse_pem_paths(walk, &fields, base_dir).map(KubernetesCredential::Pem);
     }
-    for key in names(keys::PEM) {
-        if let Some(node) = all.get(key) {
+    for key in key_names(keys::PEM) {
+        if let Some(node) = fields.get(key) {
             let text =
                 format!("{key} does not stand beside a kubeconfig: kubernetes has that, or ca, certificate and key");
             walk.error(node.position, text);
         }
     }
-    let kubeconfig = path(walk, &all, "kubeconfig", folder);
-    let context = all.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
-    Some(Kubernetes::Kubeconfig(KubeconfigUser { kubeconfig: kubeconfig?, context }))
+    let kubeconfig = parse_path(walk, &fields, "kubeconfig", base_dir);
+    let context = fields.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
+    Some(KubernetesCredential::Kubeconfig(KubeconfigUser { kubeconfig: kubeconfig?, context }))
 }
 
-fn credential(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, folder: &Path) -> Option<Credential> {
-    pem(walk, &walk.map(map.get(key)?, "a credential", &names(keys::PEM))?, folder)
+fn parse_credential(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PemFilePaths> {
+    parse_pem_paths(walk, &walk.map(map.get(key)?, "a credential", &key_names(keys::PEM))?, base_dir)
 }
 
-fn pem(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path) -> Option<Credential> {
-    let (ca, certificate, key) =
-        (path(walk, map, "ca", folder), path(walk, map, "certificate", folder), path(walk, map, "key", folder));
-    Some(Credential { ca: ca?, certificate: certificate?, key: key? })
+fn parse_pem_paths(walk: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<PemFilePaths> {
+    let (ca, certificate, key) = (
+        parse_path(walk, map, "ca", base_dir),
+        parse_path(walk, map, "certificate", base_dir),
+        parse_path(walk, map, "key", base_dir),
+    );
+    Some(PemFilePaths { ca: ca?, certificate: certificate?, key: key? })
 }
 
 /// `https://:2379`, `http://:2381` or `off`. The default with a credential is TLS on etcd's own port.
-fn etcd_metrics(walk: &YamlReader<'_>, map: &YamlMap<'_>, credential: bool, usual: u16) -> Option<EtcdMetrics> {
+fn parse_etcd_metrics(
+    walk: &YamlReader<'_>,
+    map: &YamlMap<'_>,
+    has_credential: bool,
+    default_port: u16,
+) -> Option<EtcdMetricsConfig> {
     let Some(node) = map.get("etcd-metrics") else {
-        return credential.then_some(EtcdMetrics { tls: true, port: usual });
+        return has_credential.then_some(EtcdMetricsConfig { tls: true, port: default_port });
     };
     let text = walk.text(node, "etcd-metrics")?;
     if text == "off" {
@@ -261,43 +298,51 @@ fn etcd_metrics(walk: &YamlReader<'_>, map: &YamlMap<'_>, credential: bool, usua
     }
     let port =
         |scheme: &str| text.strip_prefix(scheme)?.trim_end_matches('/').parse().ok().map(std::num::NonZeroU16::get);
-    let (tls, clear) = (port("https://:"), port("http://:"));
+    let (tls, plain) = (port("https://:"), port("http://:"));
     if tls.is_some() && map.get("etcd").is_none() {
         walk.error(node.position, format!("etcd-metrics {text} needs the key etcd: a certificate that etcd takes"));
         return None;
     }
-    let found = tls.map(|port| EtcdMetrics { tls: true, port }).or(clear.map(|port| EtcdMetrics { tls: false, port }));
-    if found.is_none() {
-        let form = "https://:2379, http://:2381 or off; the address is each node's own";
-        walk.error(node.position, format!("etcd-metrics {text:?} is none of the forms {form}"));
+    let metrics = tls
+        .map(|port| EtcdMetricsConfig { tls: true, port })
+        .or(plain.map(|port| EtcdMetricsConfig { tls: false, port }));
+    if metrics.is_none() {
+        let expected = "https://:2379, http://:2381 or off; the address is each node's own";
+        walk.error(node.position, format!("etcd-metrics {text:?} is none of the forms {expected}"));
     }
-    found
+    metrics
 }
 
-fn talos(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path) -> Option<Talos> {
-    let map = walk.map(map.get("talos")?, "talos", &names(keys::TALOS))?;
-    let talosconfig = path(walk, &map, "talosconfig", folder);
+fn parse_talos(walk: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<TalosCredential> {
+    let map = walk.map(map.get("talos")?, "talos", &key_names(keys::TALOS))?;
+    let talosconfig = parse_path(walk, &map, "talosconfig", base_dir);
     let context = map.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
-    Some(Talos { talosconfig: talosconfig?, context })
+    Some(TalosCredential { talosconfig: talosconfig?, context })
 }
 
-/// `own`: the cluster's name in this file.
-fn cluster_api(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path, own: Option<&str>) -> Option<ClusterApi> {
-    let map = walk.map(map.get("cluster-api")?, "cluster-api", &names(keys::CLUSTER_API))?;
-    let kubeconfig = path(walk, &map, "kubeconfig", folder);
+/// `cluster_name` is the cluster's name in this file.
+fn parse_cluster_api(
+    walk: &YamlReader<'_>,
+    map: &YamlMap<'_>,
+    base_dir: &Path,
+    cluster_name: Option<&str>,
+) -> Option<ClusterApiConfig> {
+    let map = walk.map(map.get("cluster-api")?, "cluster-api", &key_names(keys::CLUSTER_API))?;
+    let kubeconfig = parse_path(walk, &map, "kubeconfig", base_dir);
     let context = map.get("context").and_then(|node| walk.text(node, "context")).map(str::to_owned);
-    let named = |key, usual: Option<&str>| map.get(key).map_or(usual.map(str::to_owned), |node| walk.name(node, key));
-    let (namespace, name) = (named("namespace", Some("default")), named("name", own));
+    let name_or =
+        |key, default: Option<&str>| map.get(key).map_or(default.map(str::to_owned), |node| walk.name(node, key));
+    let (namespace, name) = (name_or("namespace", Some("default")), name_or("name", cluster_name));
     let management = KubeconfigUser { kubeconfig: kubeconfig?, context };
-    Some(ClusterApi { management, namespace: namespace?, name: name? })
+    Some(ClusterApiConfig { management, namespace: namespace?, name: name? })
 }
 
-/// A text that screens and messages show on one line.
-fn line(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<String> {
+/// Parses text that screens and notifications show on one line.
+fn parse_single_line(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str) -> Option<String> {
     let node = map.get(key)?;
     let text = walk.text(node, key)?.trim();
-    if text.chars().any(char::is_control) || text.chars().count() > LINE_MAX {
-        walk.error(node.position, format!("{key} must be one line of at most {LINE_MAX} characters"));
+    if text.chars().any(char::is_control) || text.chars().count() > MAX_LINE_CHARS {
+        walk.error(node.position, format!("{key} must be one line of at most {MAX_LINE_CHARS} characters"));
         return None;
     }
     Some(text.to_owned())

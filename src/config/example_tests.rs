@@ -2,33 +2,33 @@
 
 use std::path::Path;
 
-use super::Draft;
+use super::ParsedConfig;
 
 const EXAMPLE: &str = include_str!("../../deploy/defib.example.yaml");
-/// Their keys are findings and their thresholds, which docs/reference/findings.md lists.
+/// The keys of these maps are findings and their thresholds, which docs/reference/findings.md lists.
 const LISTED_ELSEWHERE: [&str; 2] = ["thresholds", "a finding"];
 
 #[test]
-fn the_example_has_every_key_and_explains_it() {
+fn example_documents_every_key() {
     let file = Path::new("defib.example.yaml");
-    let draft = Draft::new(file, EXAMPLE);
+    let draft = ParsedConfig::new(file, EXAMPLE);
     assert!(draft.config.is_some());
     let maps = draft.walk.seen_keys.take();
     assert!(maps.len() > 10, "only these were read: {:?}", maps.keys());
-    for (what, [known, written]) in maps.iter().filter(|(what, _)| !LISTED_ELSEWHERE.contains(what)) {
-        assert_eq!(written, known, "{what}");
-        let silent: Vec<_> = known.iter().filter(|key| !is_explained(key)).collect();
-        assert!(silent.is_empty(), "{what}: no comment explains {silent:?}");
+    for (section, [known, written]) in maps.iter().filter(|(section, _)| !LISTED_ELSEWHERE.contains(section)) {
+        assert_eq!(written, known, "{section}");
+        let undocumented: Vec<_> = known.iter().filter(|key| !is_documented(key)).collect();
+        assert!(undocumented.is_empty(), "{section}: no comment explains {undocumented:?}");
     }
-    assert!(!is_explained("edge1") && !is_explained("nothing"));
+    assert!(!is_documented("edge1") && !is_documented("nothing"));
 }
 
 /// Whether a comment names the key, or the key begins a line right below a comment. A few keys may share a comment.
-fn is_explained(key: &str) -> bool {
+fn is_documented(key: &str) -> bool {
     let is_comment = |line: &&str| line.trim_start().trim_start_matches("- ").starts_with('#');
-    let begins = |line: &str| line.trim_start().trim_start_matches("- ").starts_with(&format!("{key}:"));
+    let starts_with_key = |line: &str| line.trim_start().trim_start_matches("- ").starts_with(&format!("{key}:"));
     let quoted = format!("`{key}`");
-    let named = EXAMPLE.lines().filter(is_comment).any(|line| line.contains(&quoted));
-    let mut above = EXAMPLE.lines().zip(EXAMPLE.lines().skip(1));
-    named || above.any(|(above, line)| is_comment(&above) && begins(line))
+    let is_mentioned = EXAMPLE.lines().filter(is_comment).any(|line| line.contains(&quoted));
+    let mut line_pairs = EXAMPLE.lines().zip(EXAMPLE.lines().skip(1));
+    is_mentioned || line_pairs.any(|(above, line)| is_comment(&above) && starts_with_key(line))
 }

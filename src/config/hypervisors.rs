@@ -15,8 +15,8 @@
 //!     nodes: [{ name: cp1, address: 192.0.2.1, vm: 101 }]   # vm: only if the machine's UUID does not identify the VM
 //! ```
 //!
-//! If somebody wrote a secret into this file, the message names only its line, and the rest of that entry is not read:
-//! every other message would quote the line.
+//! If the file contains a secret, the error names only its line and the rest of that entry is not parsed: any other
+//! error would quote the line.
 
 use std::fmt;
 use std::num::NonZeroU16;
@@ -25,53 +25,53 @@ use std::path::{Path, PathBuf};
 use defib_base::yaml::{SourcePosition, YamlEntry, YamlMap, YamlNode, YamlReader, YamlValue, quote_value};
 use rustls::pki_types::ServerName;
 
-use super::keys::{self, names};
-use super::notify::file;
+use super::keys::{self, key_names};
+use super::notify::parse_file_path;
 
-pub(super) const HYPERVISORS_MAX: usize = 64;
-pub(super) const ENDPOINTS_MAX: usize = 16;
+pub(super) const MAX_HYPERVISORS: usize = 64;
+pub(super) const MAX_ENDPOINTS: usize = 16;
 /// Two for each of 32 hosts: the current certificate and the next.
-pub(super) const FINGERPRINTS_MAX: usize = 64;
+pub(super) const MAX_FINGERPRINTS: usize = 64;
 /// The default port of Proxmox.
-const PORT: u16 = 8006;
+const DEFAULT_PORT: u16 = 8006;
 /// The length of a SHA-256 in bytes.
 const SHA256_BYTES: usize = 32;
 const SHA1_BYTES: usize = 20;
 
-/// The hypervisor of some nodes' VMs.
+/// The hypervisor that runs some of the nodes' VMs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hypervisor {
-    /// Its name, unique in the file.
+pub struct HypervisorConfig {
+    /// Unique within the file.
     pub name: String,
-    /// How to reach it.
-    pub proxmox: Proxmox,
+    /// The connection settings.
+    pub proxmox: ProxmoxConfig,
 }
 
 /// One Proxmox cluster, or a single host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proxmox {
-    /// Its hosts; each can answer for all. 1 to 16, each once.
-    pub endpoints: Vec<Endpoint>,
+pub struct ProxmoxConfig {
+    /// 1 to 16 distinct hosts, each of which can answer for the whole cluster.
+    pub endpoints: Vec<ProxmoxEndpoint>,
     /// The token for reading.
-    pub watch: Token,
-    /// The token that may start, resume and reset VMs, and raise their CPU share; none: defib changes no VM.
-    pub act: Option<Token>,
+    pub read_token: ProxmoxTokenConfig,
+    /// The token that may start, resume and reset VMs and raise their CPU share. If `None`, defib modifies no VM.
+    pub write_token: Option<ProxmoxTokenConfig>,
     /// Which certificates are accepted.
-    pub trust: Trust,
+    pub trust: ProxmoxTrust,
 }
 
-/// One host of Proxmox.
+/// The API endpoint of one Proxmox host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
-    /// Its name, its IPv4 address, or its IPv6 address without brackets.
+pub struct ProxmoxEndpoint {
+    /// A host name, an IPv4 address, or an IPv6 address without brackets.
     pub host: String,
-    /// Its port; the default is 8006.
+    /// Defaults to 8006.
     pub port: u16,
 }
 
 /// An API token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Token {
+pub struct ProxmoxTokenConfig {
     /// `USER@REALM!NAME`.
     pub id: String,
     /// The file whose first line is the secret.
@@ -80,35 +80,35 @@ pub struct Token {
 
 /// Which certificates are accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trust {
+pub enum ProxmoxTrust {
     /// Certificates that this CA signed for the endpoint's name or address: a PEM file.
     Ca(PathBuf),
     /// Certificates with one of these SHA-256 fingerprints, whatever their names are.
     Fingerprints(Vec<[u8; SHA256_BYTES]>),
 }
 
-/// The form in a URL: `pve1.example:8006`, `[2001:db8::1]:8006`.
-impl fmt::Display for Endpoint {
+/// Formats as in a URL: `pve1.example:8006`, `[2001:db8::1]:8006`.
+impl fmt::Display for ProxmoxEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Endpoint { host, port } = self;
+        let ProxmoxEndpoint { host, port } = self;
         if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
     }
 }
 
-/// The names in the file with their hypervisors; none for an entry with mistakes.
-pub(super) type Named = Vec<(String, Option<Hypervisor>)>;
+/// The hypervisors by name; `None` for an invalid entry.
+pub(super) type HypervisorsByName = Vec<(String, Option<HypervisorConfig>)>;
 
-/// Reads the map. Mistakes are reported to `walk`.
-pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path) -> Named {
+/// Parses the map. Errors are reported to `walk`.
+pub(super) fn parse_hypervisors(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> HypervisorsByName {
     let entries = walk.entries(node, "hypervisors").unwrap_or_default();
-    if !walk.check_max_len(node, "hypervisors", entries.len(), HYPERVISORS_MAX) {
+    if !walk.check_max_len(node, "hypervisors", entries.len(), MAX_HYPERVISORS) {
         return Vec::new();
     }
-    entries.iter().map(|entry| (entry.key.clone(), hypervisor(walk, entry, folder))).collect()
+    entries.iter().map(|entry| (entry.key.clone(), parse_hypervisor(walk, entry, base_dir))).collect()
 }
 
-fn hypervisor(walk: &YamlReader<'_>, entry: &YamlEntry, folder: &Path) -> Option<Hypervisor> {
-    if let Some(SourcePosition { line, .. }) = secret(&entry.value) {
+fn parse_hypervisor(walk: &YamlReader<'_>, entry: &YamlEntry, base_dir: &Path) -> Option<HypervisorConfig> {
+    if let Some(SourcePosition { line, .. }) = find_secret(&entry.value) {
         let text = "a token's secret stands in this file: write it into a file of its own, and name that file with \
                     token-secret-file";
         walk.file_error(format!("line {line}: {text}"));
@@ -116,148 +116,150 @@ fn hypervisor(walk: &YamlReader<'_>, entry: &YamlEntry, folder: &Path) -> Option
     }
     let key = YamlNode { position: entry.position, value: YamlValue::Scalar(entry.key.clone()) };
     let name = walk.name(&key, "hypervisor name");
-    let map = walk.map(&entry.value, "a hypervisor", &names(keys::HYPERVISOR))?;
-    let proxmox = walk.required(&map, "proxmox").and_then(|node| proxmox(walk, node, folder));
-    Some(Hypervisor { name: name?, proxmox: proxmox? })
+    let map = walk.map(&entry.value, "a hypervisor", &key_names(keys::HYPERVISOR))?;
+    let proxmox = walk.required(&map, "proxmox").and_then(|node| parse_proxmox(walk, node, base_dir));
+    Some(HypervisorConfig { name: name?, proxmox: proxmox? })
 }
 
-/// The place of a secret, or of a text that looks like one: Proxmox uses UUIDs as secrets. A path may contain a UUID.
-fn secret(node: &YamlNode) -> Option<SourcePosition> {
+/// Returns the position of a value that looks like a secret: Proxmox uses UUIDs as secrets. A path may contain a UUID.
+fn find_secret(node: &YamlNode) -> Option<SourcePosition> {
     match &node.value {
         YamlValue::Null => None,
         YamlValue::Scalar(text) => {
-            let mut pieces = text.split(|letter: char| !letter.is_ascii_hexdigit() && letter != '-');
+            let mut pieces = text.split(|c: char| !c.is_ascii_hexdigit() && c != '-');
             (!text.contains('/') && pieces.any(is_uuid)).then_some(node.position)
         }
-        YamlValue::List(items) => items.iter().find_map(secret),
-        YamlValue::Map(entries) => entries.iter().find_map(|entry| secret(&entry.value)),
+        YamlValue::List(items) => items.iter().find_map(find_secret),
+        YamlValue::Map(entries) => entries.iter().find_map(|entry| find_secret(&entry.value)),
     }
 }
 
-/// Whether the text has the form of a token's secret.
+/// Returns whether `text` is a UUID, the format of a token secret.
 pub fn is_uuid(text: &str) -> bool {
     text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
 }
 
-fn proxmox(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path) -> Option<Proxmox> {
-    let map = walk.map(node, "proxmox", &names(keys::PROXMOX))?;
-    let endpoints = walk.required(&map, "endpoints").and_then(|node| endpoints(walk, node));
-    let watch = token(walk, &map, folder);
-    let trust = trust(walk, node, &map, folder);
-    let act = match map.get("act") {
-        Some(node) => Some(walk.map(node, "act", &names(keys::ACT)).and_then(|map| token(walk, &map, folder))?),
+fn parse_proxmox(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<ProxmoxConfig> {
+    let map = walk.map(node, "proxmox", &key_names(keys::PROXMOX))?;
+    let endpoints = walk.required(&map, "endpoints").and_then(|node| parse_endpoints(walk, node));
+    let read_token = parse_token(walk, &map, base_dir);
+    let trust = parse_trust(walk, node, &map, base_dir);
+    let write_token = match map.get("act") {
+        Some(node) => Some(
+            walk.map(node, "act", &key_names(keys::WRITE_TOKEN)).and_then(|map| parse_token(walk, &map, base_dir))?,
+        ),
         None => None,
     };
-    Some(Proxmox { endpoints: endpoints?, watch: watch?, act, trust: trust? })
+    Some(ProxmoxConfig { endpoints: endpoints?, read_token: read_token?, write_token, trust: trust? })
 }
 
-fn endpoints(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<Endpoint>> {
+fn parse_endpoints(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<ProxmoxEndpoint>> {
     let items = walk.list(node, "endpoints")?;
-    if !(1..=ENDPOINTS_MAX).contains(&items.len()) {
-        walk.error(node.position, format!("{} endpoints are not 1 to {ENDPOINTS_MAX}", items.len()));
+    if !(1..=MAX_ENDPOINTS).contains(&items.len()) {
+        walk.error(node.position, format!("{} endpoints are not 1 to {MAX_ENDPOINTS}", items.len()));
         return None;
     }
-    let found: Vec<_> = items.iter().filter_map(|item| Some((endpoint(walk, item)?, item.position))).collect();
-    walk.check_unique("endpoint", found.iter().map(|(endpoint, place)| (endpoint.to_string(), *place)));
-    (found.len() == items.len()).then(|| found.into_iter().map(|(endpoint, _)| endpoint).collect())
+    let parsed: Vec<_> = items.iter().filter_map(|item| Some((parse_endpoint(walk, item)?, item.position))).collect();
+    walk.check_unique("endpoint", parsed.iter().map(|(endpoint, position)| (endpoint.to_string(), *position)));
+    (parsed.len() == items.len()).then(|| parsed.into_iter().map(|(endpoint, _)| endpoint).collect())
 }
 
-fn endpoint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Endpoint> {
+fn parse_endpoint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<ProxmoxEndpoint> {
     let text = walk.text(node, "endpoint")?;
-    let endpoint = address(text);
+    let endpoint = parse_endpoint_url(text);
     if endpoint.is_none() {
-        let why = if text.starts_with("http://") {
+        let reason = if text.starts_with("http://") {
             "is without TLS, which Proxmox does not serve: write https://"
         } else {
             "is not an address such as https://pve1.example:8006"
         };
-        walk.error(node.position, format!("endpoint {} {why}", quote_value(text)));
+        walk.error(node.position, format!("endpoint {} {reason}", quote_value(text)));
     }
     endpoint
 }
 
 /// `https://HOST:PORT` or `https://HOST`.
-fn address(text: &str) -> Option<Endpoint> {
-    let at = text.strip_prefix("https://")?;
-    let at = at.strip_suffix('/').unwrap_or(at);
-    let (host, port) = match at.rsplit_once(':') {
+fn parse_endpoint_url(text: &str) -> Option<ProxmoxEndpoint> {
+    let authority = text.strip_prefix("https://")?;
+    let authority = authority.strip_suffix('/').unwrap_or(authority);
+    let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, port.parse::<NonZeroU16>().ok()?.get()),
-        _ => (at, PORT),
+        _ => (authority, DEFAULT_PORT),
     };
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     // Only a name that TLS can verify is accepted.
     ServerName::try_from(host).ok()?;
-    Some(Endpoint { host: host.to_ascii_lowercase(), port })
+    Some(ProxmoxEndpoint { host: host.to_ascii_lowercase(), port })
 }
 
-fn token(walk: &YamlReader<'_>, map: &YamlMap<'_>, folder: &Path) -> Option<Token> {
-    let id = walk.required(map, "token-id").and_then(|node| token_id(walk, node));
+fn parse_token(walk: &YamlReader<'_>, map: &YamlMap<'_>, base_dir: &Path) -> Option<ProxmoxTokenConfig> {
+    let id = walk.required(map, "token-id").and_then(|node| parse_token_id(walk, node));
     walk.required(map, "token-secret-file");
-    Some(Token { id: id?, secret_file: file(walk, map, "token-secret-file", folder)? })
+    Some(ProxmoxTokenConfig { id: id?, secret_file: parse_file_path(walk, map, "token-secret-file", base_dir)? })
 }
 
-fn token_id(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
+fn parse_token_id(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
     let text = walk.text(node, "token-id")?;
     let (user, name) = text.split_once('!').unwrap_or((text, ""));
-    let plain = |letter: char| letter.is_ascii_graphic() && !"'\"\\/:=!".contains(letter);
-    let whole = |part: &str| !part.is_empty() && part.chars().all(plain);
-    let wrong = match user.rsplit_once('@') {
+    let is_allowed = |c: char| c.is_ascii_graphic() && !"'\"\\/:=!".contains(c);
+    let is_valid = |part: &str| !part.is_empty() && part.chars().all(is_allowed);
+    let reason = match user.rsplit_once('@') {
         None => "has no realm",
         _ if name.is_empty() => "has no name of a token",
-        Some((user, realm)) if whole(user) && whole(realm) && whole(name) => return Some(text.to_owned()),
+        Some((user, realm)) if is_valid(user) && is_valid(realm) && is_valid(name) => return Some(text.to_owned()),
         Some(_) => "has a character that Proxmox does not allow",
     };
     walk.error(
         node.position,
-        format!("token-id {} {wrong}: write USER@REALM!NAME, such as defib@pve!watch", quote_value(text)),
+        format!("token-id {} {reason}: write USER@REALM!NAME, such as defib@pve!watch", quote_value(text)),
     );
     None
 }
 
-/// Reads the one of the two keys that is present. `node` is the map itself.
-fn trust(walk: &YamlReader<'_>, node: &YamlNode, map: &YamlMap<'_>, folder: &Path) -> Option<Trust> {
+/// Parses whichever of `ca-file` and `fingerprints` is present. `node` is the map itself.
+fn parse_trust(walk: &YamlReader<'_>, node: &YamlNode, map: &YamlMap<'_>, base_dir: &Path) -> Option<ProxmoxTrust> {
     match (map.get("ca-file"), map.get("fingerprints")) {
-        (Some(_), None) => file(walk, map, "ca-file", folder).map(Trust::Ca),
-        (None, Some(listed)) => fingerprints(walk, listed).map(Trust::Fingerprints),
+        (Some(_), None) => parse_file_path(walk, map, "ca-file", base_dir).map(ProxmoxTrust::Ca),
+        (None, Some(list)) => parse_fingerprints(walk, list).map(ProxmoxTrust::Fingerprints),
         (None, None) => {
             let text = "proxmox has neither ca-file nor fingerprints: defib must know which certificates to accept";
             walk.error(node.position, text.to_owned());
             None
         }
-        (Some(_), Some(listed)) => {
-            walk.error(listed.position, "fingerprints does not stand beside ca-file: leave one of them out".to_owned());
+        (Some(_), Some(list)) => {
+            walk.error(list.position, "fingerprints does not stand beside ca-file: leave one of them out".to_owned());
             None
         }
     }
 }
 
-fn fingerprints(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<[u8; SHA256_BYTES]>> {
+fn parse_fingerprints(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Vec<[u8; SHA256_BYTES]>> {
     let items = walk.list(node, "fingerprints")?;
-    if !(1..=FINGERPRINTS_MAX).contains(&items.len()) {
-        walk.error(node.position, format!("{} fingerprints are not 1 to {FINGERPRINTS_MAX}", items.len()));
+    if !(1..=MAX_FINGERPRINTS).contains(&items.len()) {
+        walk.error(node.position, format!("{} fingerprints are not 1 to {MAX_FINGERPRINTS}", items.len()));
         return None;
     }
-    let found: Vec<_> = items.iter().filter_map(|item| fingerprint(walk, item)).collect();
-    (found.len() == items.len()).then_some(found)
+    let parsed: Vec<_> = items.iter().filter_map(|item| parse_fingerprint(walk, item)).collect();
+    (parsed.len() == items.len()).then_some(parsed)
 }
 
 /// `AB:CD:…`, 32 bytes in all.
-fn fingerprint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<[u8; SHA256_BYTES]> {
+fn parse_fingerprint(walk: &YamlReader<'_>, node: &YamlNode) -> Option<[u8; SHA256_BYTES]> {
     let text = walk.text(node, "fingerprint")?;
     let byte = |pair: &str| u8::from_str_radix(pair, 16).ok().filter(|_| pair.len() == 2 && !pair.starts_with('+'));
     let bytes: Option<Vec<u8>> = text.split(':').map(byte).collect();
     let length = bytes.as_ref().map(Vec::len);
-    let found = bytes.and_then(|bytes| bytes.try_into().ok());
-    if found.is_none() {
-        let why = if length == Some(SHA1_BYTES) {
+    let parsed = bytes.and_then(|bytes| bytes.try_into().ok());
+    if parsed.is_none() {
+        let reason = if length == Some(SHA1_BYTES) {
             "is a SHA-1; defib needs the SHA-256"
         } else {
             "is not a SHA-256 such as AB:CD:…, with 32 pairs"
         };
         let command = "openssl x509 -noout -fingerprint -sha256 -in /etc/pve/local/pve-ssl.pem";
-        walk.error(node.position, format!("fingerprint {} {why}: on the host, run {command}", quote_value(text)));
+        walk.error(node.position, format!("fingerprint {} {reason}: on the host, run {command}", quote_value(text)));
     }
-    found
+    parsed
 }
 
 #[cfg(test)]

@@ -1,18 +1,17 @@
-//! The operator's configuration, read and checked once: `defib.yaml` → [`Config`].
+//! Parses and validates the operator's configuration once: `defib.yaml` → [`Config`].
 //!
-//! Everything here is validated: addresses are addresses, and names are unique. Files are only named here; the code
-//! that uses a file opens and rereads it. All errors are found at once, each with its place. Left out: the playbooks'
-//! language (`playbook`), and what the values do (`engine`).
+//! Everything here is validated: addresses are well-formed and names are unique. Files are only referenced by path; the
+//! code that uses a file opens and rereads it. All errors are reported at once, each with its position. Does not cover
+//! the playbook language (`playbook`) or the effect of the values (`engine`).
 
+mod api_fallback;
 pub mod changes;
 mod cluster;
-mod doubts;
+mod cross_checks;
 mod fields;
 mod hypervisors;
 mod keys;
-mod lifeline;
 mod logs;
-mod machines;
 mod maintenance;
 mod metrics;
 mod notify;
@@ -22,8 +21,9 @@ mod schema;
 mod snapshots;
 mod sources;
 mod thresholds;
+mod time_zone;
 mod vip;
-mod zone;
+mod warnings;
 
 #[cfg(test)]
 mod example_tests;
@@ -33,25 +33,27 @@ mod tests;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+pub use api_fallback::{ApiFallbackConfig, FallbackKubeconfig};
 use defib_engine::limit::DisruptionLimits;
 pub use defib_engine::maintenance::MaintenanceWindow;
 pub use defib_engine::settings::OperatingMode;
 use defib_engine::threshold::ThresholdOverrides;
 pub use hypervisors::is_uuid;
-pub use hypervisors::{Endpoint, Hypervisor, Proxmox, Token, Trust};
-pub use lifeline::{Kubeconfig, Lifeline};
-pub use logs::Logs;
-pub use metrics::MetricsListen;
-pub use notify::CREDENTIALS;
-pub use notify::{Input, Kind, Receiver};
-pub use read::set_disruptive;
-pub use read::{Armed, Draft, in_spite_of_mistakes, read, read_without_clusters, text};
-pub use schema::schema;
-pub use snapshots::Schedule;
-pub use thresholds::set as set_threshold;
-pub use vip::{Vip, VipAddress};
+pub use hypervisors::{HypervisorConfig, ProxmoxConfig, ProxmoxEndpoint, ProxmoxTokenConfig, ProxmoxTrust};
+pub use logs::LogReceiverConfig;
+pub use metrics::MetricsListenerConfig;
+pub use notify::CREDENTIALS_DIR_VAR;
+pub use notify::{CommandInputFormat, ReceiverConfig, ReceiverKind};
+pub use read::override_disruptive_limit;
+pub use read::{
+    AllowedPlaybook, ParsedConfig, load_config, load_config_lenient, load_config_without_clusters, read_config_text,
+};
+pub use schema::config_schema;
+pub use snapshots::SnapshotSchedule;
+pub use thresholds::override_threshold as set_threshold;
+pub use vip::{VipAddress, VipConfig};
 
-/// A whole `defib.yaml`, validated.
+/// A complete, validated `defib.yaml`.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The path of the file, as given.
@@ -60,81 +62,81 @@ pub struct Config {
     pub text: String,
     /// Whether defib may act.
     pub mode: OperatingMode,
-    /// The folder of the journal.
-    pub journal: PathBuf,
+    /// The journal directory.
+    pub journal_dir: PathBuf,
     /// The loopback address of the dashboard, `/metrics`, `/healthz` and `/readyz`.
     pub listen: SocketAddr,
-    /// Where a Prometheus on another host reads the metrics; none: nowhere.
-    pub metrics_listen: Option<MetricsListen>,
-    /// The metrics also have the series that take much room.
+    /// The metrics listener for a Prometheus on another host, if any.
+    pub metrics_listen: Option<MetricsListenerConfig>,
+    /// Whether the metrics include the high-cardinality series.
     pub full_metrics: bool,
     /// Additional host names of the dashboard, for a proxy or a tunnel.
-    pub names: Vec<String>,
-    /// A folder of playbooks that add to the shipped ones, or replace them by name.
-    pub playbooks: Option<PathBuf>,
+    pub host_names: Vec<String>,
+    /// A directory of playbooks that extend the built-in ones or replace them by name.
+    pub playbooks_dir: Option<PathBuf>,
     /// Network check addresses: addresses outside the clusters that show whether defib's own network works.
-    pub canaries: Vec<SocketAddr>,
-    /// How often machines may be rebooted, whatever the playbooks say.
-    pub disruptive: DisruptionLimits,
-    /// Who gets messages, at most 16.
-    pub notify: Vec<Receiver>,
-    /// Where machines send their logs; none: defib receives none.
-    pub logs: Option<Logs>,
+    pub network_checks: Vec<SocketAddr>,
+    /// How often machines may be rebooted, across all playbooks.
+    pub disruptive_limits: DisruptionLimits,
+    /// The notification receivers, at most 16.
+    pub receivers: Vec<ReceiverConfig>,
+    /// The receiver for the machines' logs, if enabled.
+    pub logs: Option<LogReceiverConfig>,
     /// The hypervisors of the nodes' VMs, at most 64, names unique.
-    pub hypervisors: Vec<Hypervisor>,
+    pub hypervisors: Vec<HypervisorConfig>,
     /// The watched clusters; at least one, names unique.
-    pub clusters: Vec<Cluster>,
+    pub clusters: Vec<ClusterConfig>,
 }
 
 /// One cluster to watch.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Cluster {
-    /// Its name, unique in the file.
+pub struct ClusterConfig {
+    /// Unique within the file.
     pub name: String,
-    /// Its control plane endpoint, if it has one.
-    pub vip: Option<Vip>,
-    /// Its control-plane nodes; 1 to 9, names and addresses unique.
-    pub nodes: Vec<Node>,
+    /// The control plane endpoint, if any.
+    pub vip: Option<VipConfig>,
+    /// The control-plane nodes: 1 to 9, with unique names and addresses.
+    pub nodes: Vec<NodeConfig>,
     /// The ports of every node.
-    pub ports: Ports,
-    /// The credential for the API servers; none: defib does not probe them.
-    pub kubernetes: Option<Kubernetes>,
-    /// The credential for etcd; none: defib reads etcd through Talos if that is configured.
-    pub etcd: Option<Credential>,
-    /// Where etcd serves its metrics; none: defib does not read them.
-    pub etcd_metrics: Option<EtcdMetrics>,
-    /// The credential to read the machines and act on them; none: defib does neither.
-    pub talos: Option<Talos>,
-    /// The hypervisor of the nodes' VMs; none: defib does not probe it.
-    pub hypervisor: Option<Hypervisor>,
+    pub ports: NodePorts,
+    /// The credential for the API servers. If `None`, defib does not probe them.
+    pub kubernetes: Option<KubernetesCredential>,
+    /// The credential for etcd. If `None`, defib queries etcd through Talos, if that is configured.
+    pub etcd: Option<PemFilePaths>,
+    /// Where etcd serves its metrics. If `None`, defib does not scrape them.
+    pub etcd_metrics: Option<EtcdMetricsConfig>,
+    /// The credential to probe the machines and act on them. If `None`, defib does neither.
+    pub talos: Option<TalosCredential>,
+    /// The hypervisor of the nodes' VMs. If `None`, defib does not probe it.
+    pub hypervisor: Option<HypervisorConfig>,
     /// The playbooks that may run here in modes `ask` and `act`, and that were tested on real components.
-    pub arm: Vec<String>,
+    pub allowed_playbooks: Vec<String>,
     /// The same for playbooks that were not tested on real components.
-    pub arm_unproven: Vec<String>,
-    /// Windows in which no playbook, or no disruptive playbook, starts by itself; at most 16.
+    pub allowed_unproven: Vec<String>,
+    /// Windows in which no playbook, or no disruptive playbook, starts automatically; at most 16.
     pub maintenance: Vec<MaintenanceWindow>,
-    /// Changed thresholds and waits of findings. The cluster's own values override those of the file.
+    /// Overridden thresholds and delays of findings. Per-cluster values take precedence over file-wide ones.
     pub thresholds: ThresholdOverrides,
-    /// When snapshots of etcd are taken, and where they are kept; none: no snapshots.
-    pub snapshots: Option<Schedule>,
-    /// The API fallback; none: there is none.
-    pub lifeline: Option<Lifeline>,
-    /// The journal's folder, in which defib keeps the logs of its machines; none: it receives none.
-    pub logs: Option<PathBuf>,
-    /// Where Cluster API keeps its objects; none: Cluster API does not manage it.
-    pub cluster_api: Option<ClusterApi>,
-    /// Whom to call when it fails.
+    /// The schedule and location of etcd snapshots, if enabled.
+    pub snapshots: Option<SnapshotSchedule>,
+    /// The API fallback, if enabled.
+    pub api_fallback: Option<ApiFallbackConfig>,
+    /// The journal directory, in which defib stores the machines' logs. `None` if the log receiver is disabled.
+    pub logs_dir: Option<PathBuf>,
+    /// `None` if Cluster API does not manage the cluster.
+    pub cluster_api: Option<ClusterApiConfig>,
+    /// Whom to call when the cluster fails.
     pub owner: Option<String>,
-    /// Where its own instructions for an outage are.
+    /// Where the operator's outage instructions are.
     pub runbook: Option<String>,
 }
 
-/// A cluster's place in Cluster API.
+/// A reference to a cluster's object in Cluster API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClusterApi {
+pub struct ClusterApiConfig {
     /// The management cluster: its server, and a user with a client certificate.
     pub management: KubeconfigUser,
-    /// The namespace of the object `Cluster`.
+    /// The namespace of the object `ClusterConfig`.
     pub namespace: String,
     /// The name of that object.
     pub name: String,
@@ -142,18 +144,18 @@ pub struct ClusterApi {
 
 /// One control-plane node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Node {
-    /// Its name on every screen; usually its host name.
+pub struct NodeConfig {
+    /// The display name, usually the host name.
     pub name: String,
-    /// Its own address, never the VIP.
+    /// The node's own address, never the VIP.
     pub address: IpAddr,
-    /// The id of its VM; none: defib finds the VM by the machine's UUID.
-    pub vm: Option<u64>,
+    /// The VM ID. If `None`, defib finds the VM by the machine's UUID.
+    pub vm_id: Option<u64>,
 }
 
 /// The ports of a node's services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ports {
+pub struct NodePorts {
     /// kube-apiserver: 6443.
     pub apiserver: u16,
     /// etcd's clients: 2379.
@@ -165,7 +167,7 @@ pub struct Ports {
 /// A client certificate, and the CA of the servers. These are paths to PEM files, which are read again for each use, so
 /// that a rotated certificate is noticed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Credential {
+pub struct PemFilePaths {
     /// The CA that must have signed the server's certificate.
     pub ca: PathBuf,
     /// defib's certificate.
@@ -176,16 +178,16 @@ pub struct Credential {
 
 /// The client certificate for the API servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kubernetes {
+pub enum KubernetesCredential {
     /// In PEM files.
-    Pem(Credential),
+    Pem(PemFilePaths),
     /// The certificate of a kubeconfig's user.
     Kubeconfig(KubeconfigUser),
 }
 
-impl From<Credential> for Kubernetes {
-    fn from(credential: Credential) -> Kubernetes {
-        Kubernetes::Pem(credential)
+impl From<PemFilePaths> for KubernetesCredential {
+    fn from(credential: PemFilePaths) -> KubernetesCredential {
+        KubernetesCredential::Pem(credential)
     }
 }
 
@@ -194,24 +196,23 @@ impl From<Credential> for Kubernetes {
 pub struct KubeconfigUser {
     /// A kubeconfig, as `kubectl` reads it.
     pub kubeconfig: PathBuf,
-    /// One of its contexts; none: its current context.
+    /// The context to use; `None` for the current context.
     pub context: Option<String>,
 }
 
 /// Where every node's etcd serves its metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct EtcdMetrics {
+pub struct EtcdMetricsConfig {
     /// Over TLS with etcd's credential; otherwise unencrypted.
     pub tls: bool,
-    /// The port.
     pub port: u16,
 }
 
 /// The credential for Talos.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Talos {
+pub struct TalosCredential {
     /// A talosconfig, as `talosctl` writes it.
     pub talosconfig: PathBuf,
-    /// One of its contexts; none: its current context.
+    /// The context to use; `None` for the current context.
     pub context: Option<String>,
 }

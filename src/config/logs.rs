@@ -10,41 +10,46 @@ use std::net::SocketAddr;
 
 use defib_base::yaml::{YamlNode, YamlReader};
 
-use super::fields::{canonical, clash};
-use super::keys::{self, names};
+use super::fields::{canonicalize_addr, listeners_conflict};
+use super::keys::{self, key_names};
 
-const MEBIBYTES: usize = 64;
+const DEFAULT_MEBIBYTES: usize = 64;
 /// More than this is a job for a log store.
-pub(super) const MEBIBYTES_MAX: usize = 4_096;
+pub(super) const MAX_MEBIBYTES: usize = 4_096;
 
 /// The receiver of the machines' logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Logs {
-    /// Where it listens, for TCP and UDP.
+pub struct LogReceiverConfig {
+    /// The listen address, for TCP and UDP.
     pub listen: SocketAddr,
-    /// How much of the disk the lines of all machines may take.
-    pub bytes_max: u64,
+    /// The disk space that the logs of all machines may use.
+    pub max_bytes: u64,
 }
 
-/// Reads the key. `taken`: where defib's other listeners are.
-pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, taken: &[SocketAddr]) -> Option<Logs> {
-    let map = walk.map(node, "logs", &names(keys::LOGS))?;
-    let listen = walk.required(&map, "listen").and_then(|node| address(walk, node, taken));
-    let mebibytes = map.get("mebibytes").map_or(Some(MEBIBYTES), |node| walk.count(node, "mebibytes", MEBIBYTES_MAX));
-    Some(Logs { listen: listen?, bytes_max: (mebibytes? as u64) << 20 })
+/// Parses the key. `listeners` holds the addresses of defib's other listeners.
+pub(super) fn parse_logs(
+    walk: &YamlReader<'_>,
+    node: &YamlNode,
+    listeners: &[SocketAddr],
+) -> Option<LogReceiverConfig> {
+    let map = walk.map(node, "logs", &key_names(keys::LOGS))?;
+    let listen = walk.required(&map, "listen").and_then(|node| parse_listen_addr(walk, node, listeners));
+    let mebibytes =
+        map.get("mebibytes").map_or(Some(DEFAULT_MEBIBYTES), |node| walk.count(node, "mebibytes", MAX_MEBIBYTES));
+    Some(LogReceiverConfig { listen: listen?, max_bytes: (mebibytes? as u64) << 20 })
 }
 
-fn address(walk: &YamlReader<'_>, node: &YamlNode, taken: &[SocketAddr]) -> Option<SocketAddr> {
-    let address = canonical(walk.parse(node, "listen", "an address with a port, such as 192.0.2.10:6050")?);
-    let wrong = if address.port() == 0 {
+fn parse_listen_addr(walk: &YamlReader<'_>, node: &YamlNode, listeners: &[SocketAddr]) -> Option<SocketAddr> {
+    let address = canonicalize_addr(walk.parse(node, "listen", "an address with a port, such as 192.0.2.10:6050")?);
+    let reason = if address.port() == 0 {
         "has port 0: write a port from 1 to 65535"
     } else if address.ip().is_multicast() {
         "is the address of a group: write one of this host"
-    } else if taken.iter().any(|other| clash(*other, address)) {
+    } else if listeners.iter().any(|listener| listeners_conflict(*listener, address)) {
         "is where the dashboard or the metrics are served: write another port"
     } else {
         return Some(address);
     };
-    walk.error(node.position, format!("listen {address} {wrong}"));
+    walk.error(node.position, format!("listen {address} {reason}"));
     None
 }

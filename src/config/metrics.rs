@@ -14,62 +14,72 @@ use std::path::{Path, PathBuf};
 
 use defib_base::yaml::{YamlNode, YamlReader, YamlValue};
 
-use super::fields::{canonical, clash};
-use super::keys::{self, names};
-use super::notify::file;
+use super::fields::{canonicalize_addr, listeners_conflict};
+use super::keys::{self, key_names};
+use super::notify::parse_file_path;
 
-/// A listener for the metrics alone, on one address of this host or on all.
+/// A metrics-only listener, on one address of this host or on all.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MetricsListen {
-    /// The address on which it listens.
+pub struct MetricsListenerConfig {
     pub address: SocketAddr,
-    /// Its certificate and key; none: without TLS.
-    pub pair: Option<(PathBuf, PathBuf)>,
-    /// The file whose first line is the token that clients must send; none: everybody may read.
-    pub token: Option<PathBuf>,
+    /// The certificate and key files; `None` disables TLS.
+    pub tls_files: Option<(PathBuf, PathBuf)>,
+    /// The file whose first line is the token that clients must send; `None` disables authentication.
+    pub token_file: Option<PathBuf>,
 }
 
-/// The words of the key `metrics`, and whether each means all series.
-pub(super) const SIZES: [(&str, bool); 2] = [("compact", false), ("full", true)];
+/// The values of the key `metrics`, and whether each enables all series.
+pub(super) const DETAIL_LEVELS: [(&str, bool); 2] = [("compact", false), ("full", true)];
 
 /// Reads the key `metrics`.
-pub(super) fn is_full(walk: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
-    let find = |text: &str| SIZES.iter().find(|(word, _)| *word == text).map(|(_, full)| *full);
-    walk.keyword(node.position, walk.text(node, "metrics")?, "metrics", find, SIZES.iter().map(|(word, _)| *word))
+pub(super) fn parse_full_metrics(walk: &YamlReader<'_>, node: &YamlNode) -> Option<bool> {
+    let find = |text: &str| DETAIL_LEVELS.iter().find(|(keyword, _)| *keyword == text).map(|(_, full)| *full);
+    walk.keyword(
+        node.position,
+        walk.text(node, "metrics")?,
+        "metrics",
+        find,
+        DETAIL_LEVELS.iter().map(|(keyword, _)| *keyword),
+    )
 }
 
 /// Reads the key `metrics-listen`. `listen` is the address of the dashboard.
-pub(super) fn read(
+pub(super) fn parse_metrics_listener(
     walk: &YamlReader<'_>,
     node: &YamlNode,
-    folder: &Path,
+    base_dir: &Path,
     listen: Option<SocketAddr>,
-) -> Option<MetricsListen> {
+) -> Option<MetricsListenerConfig> {
     if let YamlValue::Scalar(_) = node.value {
-        return Some(MetricsListen { address: address(walk, node, listen)?, pair: None, token: None });
+        return Some(MetricsListenerConfig {
+            address: parse_listen_addr(walk, node, listen)?,
+            tls_files: None,
+            token_file: None,
+        });
     }
-    let map = walk.map(node, "metrics-listen", &names(keys::METRICS))?;
-    let address = walk.required(&map, "address").and_then(|node| address(walk, node, listen));
+    let map = walk.map(node, "metrics-listen", &key_names(keys::METRICS_LISTEN))?;
+    let address = walk.required(&map, "address").and_then(|node| parse_listen_addr(walk, node, listen));
     if map.get("certificate").is_some() || map.get("key").is_some() {
         walk.required(&map, "certificate");
         walk.required(&map, "key");
     }
-    let [certificate, key, token] = ["certificate", "key", "token-file"].map(|key| file(walk, &map, key, folder));
-    Some(MetricsListen { address: address?, pair: certificate.zip(key), token })
+    let [certificate, key, token] =
+        ["certificate", "key", "token-file"].map(|key| parse_file_path(walk, &map, key, base_dir));
+    Some(MetricsListenerConfig { address: address?, tls_files: certificate.zip(key), token_file: token })
 }
 
-fn address(walk: &YamlReader<'_>, node: &YamlNode, listen: Option<SocketAddr>) -> Option<SocketAddr> {
-    let form = "an address with a port, such as 192.0.2.10:9871";
-    let address = canonical(walk.parse(node, "metrics-listen", form)?);
-    let wrong = if address.port() == 0 {
+fn parse_listen_addr(walk: &YamlReader<'_>, node: &YamlNode, listen: Option<SocketAddr>) -> Option<SocketAddr> {
+    let expected = "an address with a port, such as 192.0.2.10:9871";
+    let address = canonicalize_addr(walk.parse(node, "metrics-listen", expected)?);
+    let reason = if address.port() == 0 {
         "has port 0: write a port from 1 to 65535"
     } else if address.ip().is_multicast() {
         "is the address of a group: write one of this host"
-    } else if listen.is_some_and(|listen| clash(listen, address)) {
+    } else if listen.is_some_and(|listen| listeners_conflict(listen, address)) {
         "is where the dashboard is served (`listen`): write another port"
     } else {
         return Some(address);
     };
-    walk.error(node.position, format!("metrics-listen {address} {wrong}"));
+    walk.error(node.position, format!("metrics-listen {address} {reason}"));
     None
 }

@@ -1,9 +1,9 @@
-//! `notify:`: who gets messages, and which service notices when defib does not run.
+//! `notify:`: the notification receivers, and the service that notices when defib is down.
 //!
 //! ```yaml
 //! notify:
 //!   - name: phone
-//!     to: ntfy                      # see `KINDS`
+//!     to: ntfy                      # see `RECEIVER_KINDS`
 //!     url-file: ntfy-url            # a file whose first line is the address; never the address itself
 //!                                   # $CREDENTIALS_DIRECTORY/NAME: a credential from systemd
 //!     token-file: ntfy-token        # sent as `Authorization: Bearer`; optional
@@ -21,86 +21,107 @@ use std::path::{Path, PathBuf};
 use defib_base::yaml::{YamlMap, YamlNode, YamlReader};
 use defib_engine::maintenance::MaintenanceWindow;
 
-use super::keys::{self, names};
+use super::keys::{self, key_names};
 use super::maintenance;
 
-pub(super) const RECEIVERS_MAX: usize = 16;
-/// The folder in which systemd keeps a service's credentials. Only the service knows its path.
-pub const CREDENTIALS: &str = "$CREDENTIALS_DIRECTORY";
-pub(super) const KINDS: [(&str, Kind); 10] = [
-    ("webhook", Kind::Webhook),
-    ("ntfy", Kind::Ntfy),
-    ("alertmanager", Kind::Alertmanager),
-    ("heartbeat", Kind::Heartbeat),
-    ("slack", Kind::Slack),
-    ("discord", Kind::Discord),
-    ("teams", Kind::Teams),
-    ("telegram", Kind::Telegram),
-    ("pagerduty", Kind::PagerDuty),
-    ("command", Kind::Command),
+pub(super) const MAX_RECEIVERS: usize = 16;
+/// The directory in which systemd stores a service's credentials. Only the service knows its path.
+pub const CREDENTIALS_DIR_VAR: &str = "$CREDENTIALS_DIRECTORY";
+pub(super) const RECEIVER_KINDS: [(&str, ReceiverKind); 10] = [
+    ("webhook", ReceiverKind::Webhook),
+    ("ntfy", ReceiverKind::Ntfy),
+    ("alertmanager", ReceiverKind::Alertmanager),
+    ("heartbeat", ReceiverKind::Heartbeat),
+    ("slack", ReceiverKind::Slack),
+    ("discord", ReceiverKind::Discord),
+    ("teams", ReceiverKind::Teams),
+    ("telegram", ReceiverKind::Telegram),
+    ("pagerduty", ReceiverKind::PagerDuty),
+    ("command", ReceiverKind::Command),
 ];
-pub(super) const INPUTS: [(&str, Input); 3] = [("text", Input::Text), ("json", Input::Json), ("mail", Input::Mail)];
+pub(super) const INPUT_FORMATS: [(&str, CommandInputFormat); 3] =
+    [("text", CommandInputFormat::Text), ("json", CommandInputFormat::Json), ("mail", CommandInputFormat::Mail)];
 /// ntfy shows three buttons at most.
-pub(super) const PEOPLE_MAX: usize = 3;
-pub(super) const WORDS_MAX: usize = 64;
-/// The keys that only some receivers take. A key without effect is a mistake, and is reported.
-const ONLY_FOR: [(&str, &[Kind]); 8] = [
-    ("secret-file", &[Kind::Webhook]),
-    ("quiet", &[Kind::Webhook, Kind::Ntfy, Kind::Discord, Kind::Telegram, Kind::Command]),
-    ("token-file", &[Kind::Webhook, Kind::Ntfy, Kind::Alertmanager, Kind::Heartbeat, Kind::PagerDuty]),
-    ("seen-url-file", &[Kind::Ntfy]),
-    ("people", &[Kind::Ntfy]),
-    ("chat", &[Kind::Telegram]),
-    ("command", &[Kind::Command]),
-    ("input", &[Kind::Command]),
+pub(super) const MAX_PEOPLE: usize = 3;
+pub(super) const MAX_COMMAND_ARGS: usize = 64;
+/// The keys that only some receiver kinds accept. A key without effect is reported as an error.
+const KIND_SPECIFIC_KEYS: [(&str, &[ReceiverKind]); 8] = [
+    ("secret-file", &[ReceiverKind::Webhook]),
+    (
+        "quiet",
+        &[
+            ReceiverKind::Webhook,
+            ReceiverKind::Ntfy,
+            ReceiverKind::Discord,
+            ReceiverKind::Telegram,
+            ReceiverKind::Command,
+        ],
+    ),
+    (
+        "token-file",
+        &[
+            ReceiverKind::Webhook,
+            ReceiverKind::Ntfy,
+            ReceiverKind::Alertmanager,
+            ReceiverKind::Heartbeat,
+            ReceiverKind::PagerDuty,
+        ],
+    ),
+    ("seen-url-file", &[ReceiverKind::Ntfy]),
+    ("people", &[ReceiverKind::Ntfy]),
+    ("chat", &[ReceiverKind::Telegram]),
+    ("command", &[ReceiverKind::Command]),
+    ("input", &[ReceiverKind::Command]),
 ];
 
-/// A receiver of messages.
+/// A notification receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Receiver {
-    /// Its name, unique in the file.
+pub struct ReceiverConfig {
+    /// Unique within the file.
     pub name: String,
-    /// The protocol that it uses.
-    pub kind: Kind,
-    /// The file whose first line is its URL; none for a command.
-    pub url: Option<PathBuf>,
-    /// The file whose first line is the token that it expects.
-    pub token: Option<PathBuf>,
+    /// The receiver's protocol.
+    pub kind: ReceiverKind,
+    /// The file whose first line is the URL; `None` for a command.
+    pub url_file: Option<PathBuf>,
+    /// The file whose first line is the token that the receiver expects.
+    pub token_file: Option<PathBuf>,
     /// The file whose first line is the secret that signs messages to a webhook.
-    pub secret: Option<PathBuf>,
-    /// The CA of its certificate; none: the public CAs of the web.
-    pub ca: Option<PathBuf>,
+    pub secret_file: Option<PathBuf>,
+    /// The CA of the receiver's certificate; `None` for the public web CAs.
+    pub ca_file: Option<PathBuf>,
     /// The hours in which only urgent messages make a sound.
-    pub quiet: Option<MaintenanceWindow>,
+    pub quiet_hours: Option<MaintenanceWindow>,
     /// For ntfy: the file whose first line is the URL of the topic to which the button "I have seen it" writes.
-    pub seen_url: Option<PathBuf>,
-    /// For ntfy: who gets a button of their own.
+    pub seen_url_file: Option<PathBuf>,
+    /// For ntfy: the people who each get their own button.
     pub people: Vec<String>,
     /// For Telegram: the chat's id, or `@` and a channel's name.
     pub chat: String,
-    /// For a command: the program and its arguments.
+    /// For a command: the executable and its arguments.
     pub command: Vec<String>,
-    /// For a command: what it reads.
-    pub input: Input,
+    /// For a command: the input format.
+    pub input: CommandInputFormat,
     /// The host name in the link "I have seen it": the first of `names`.
-    pub proxy: Option<String>,
+    pub proxy_host: Option<String>,
 }
 
-impl Receiver {
-    /// The receiver as a rehearsal uses it; none if it is only for real clusters. No proxy leads to a rehearsal.
+impl ReceiverConfig {
+    /// Returns the receiver for use in a rehearsal, or `None` if it is only for real clusters. A rehearsal is not
+    /// reachable through the proxy.
     #[must_use]
-    pub fn rehearsed(&self) -> Option<Receiver> {
-        (!matches!(self.kind, Kind::Alertmanager | Kind::Heartbeat)).then(|| Receiver { proxy: None, ..self.clone() })
+    pub fn for_rehearsal(&self) -> Option<ReceiverConfig> {
+        (!matches!(self.kind, ReceiverKind::Alertmanager | ReceiverKind::Heartbeat))
+            .then(|| ReceiverConfig { proxy_host: None, ..self.clone() })
     }
 }
 
-/// What a command reads.
+/// The format in which a command receives a notification.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Input {
+pub enum CommandInputFormat {
     /// The title on the first line, then the text.
     #[default]
     Text,
-    /// What a webhook gets.
+    /// The same JSON as for a webhook.
     Json,
     /// An e-mail without addresses.
     Mail,
@@ -108,7 +129,7 @@ pub enum Input {
 
 /// The protocol of a receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Kind {
+pub enum ReceiverKind {
     /// Signed JSON.
     #[default]
     Webhook,
@@ -116,7 +137,7 @@ pub enum Kind {
     Ntfy,
     /// Alertmanager's API, version 2.
     Alertmanager,
-    /// Signs of life, in the form of healthchecks.io.
+    /// Heartbeats, in the format of healthchecks.io.
     Heartbeat,
     /// An incoming webhook of Slack.
     Slack,
@@ -128,62 +149,67 @@ pub enum Kind {
     Telegram,
     /// PagerDuty's Events API, version 2.
     PagerDuty,
-    /// A program on this host.
+    /// An executable on this host.
     Command,
 }
 
-impl Kind {
-    /// The name in the file.
+impl ReceiverKind {
+    /// Returns the name used in the configuration file.
     #[must_use]
     pub fn name(self) -> &'static str {
-        KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
+        RECEIVER_KINDS.iter().find(|(_, kind)| *kind == self).map_or("", |(name, _)| name)
     }
 }
 
-/// Reads the list. Receivers that cannot be read are left out, and reported to `walk`.
-pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path, proxy: Option<&String>) -> Vec<Receiver> {
-    let items = walk.list_up_to(node, "notify", RECEIVERS_MAX).unwrap_or_default();
-    let read = items.iter().filter_map(|item| Some((receiver(walk, item, folder)?, item.position)));
-    let read: Vec<_> = read.collect();
-    walk.check_unique("receiver", read.iter().map(|(one, place)| (&one.name, *place)));
-    read.into_iter().map(|(one, _)| Receiver { proxy: proxy.cloned(), ..one }).collect()
+/// Parses the list. Invalid receivers are omitted and reported to `walk`.
+pub(super) fn parse_receivers(
+    walk: &YamlReader<'_>,
+    node: &YamlNode,
+    base_dir: &Path,
+    proxy_host: Option<&String>,
+) -> Vec<ReceiverConfig> {
+    let items = walk.list_up_to(node, "notify", MAX_RECEIVERS).unwrap_or_default();
+    let receivers = items.iter().filter_map(|item| Some((parse_receiver(walk, item, base_dir)?, item.position)));
+    let receivers: Vec<_> = receivers.collect();
+    walk.check_unique("receiver", receivers.iter().map(|(receiver, position)| (&receiver.name, *position)));
+    receivers.into_iter().map(|(receiver, _)| ReceiverConfig { proxy_host: proxy_host.cloned(), ..receiver }).collect()
 }
 
-fn receiver(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path) -> Option<Receiver> {
-    let map = walk.map(node, "a receiver", &names(keys::RECEIVER))?;
+fn parse_receiver(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Option<ReceiverConfig> {
+    let map = walk.map(node, "a receiver", &key_names(keys::RECEIVER))?;
     let name = walk.required(&map, "name").and_then(|node| walk.name(node, "name"));
-    let kind = walk.required(&map, "to").and_then(|node| word(walk, node, "to", &KINDS));
-    let needed: &[&str] = match kind {
-        Some(Kind::Command) => &["command"],
-        Some(Kind::Telegram) => &["url-file", "chat"],
-        Some(Kind::PagerDuty) => &["url-file", "token-file"],
+    let kind = walk.required(&map, "to").and_then(|node| parse_keyword(walk, node, "to", &RECEIVER_KINDS));
+    let required_keys: &[&str] = match kind {
+        Some(ReceiverKind::Command) => &["command"],
+        Some(ReceiverKind::Telegram) => &["url-file", "chat"],
+        Some(ReceiverKind::PagerDuty) => &["url-file", "token-file"],
         _ => &["url-file"],
     };
-    for key in needed {
+    for key in required_keys {
         walk.required(&map, key);
     }
-    let url = file(walk, &map, "url-file", folder);
-    let receiver = Receiver {
+    let url_file = parse_file_path(walk, &map, "url-file", base_dir);
+    let receiver = ReceiverConfig {
         name: name?,
         kind: kind?,
-        url,
-        token: file(walk, &map, "token-file", folder),
-        secret: file(walk, &map, "secret-file", folder),
-        ca: file(walk, &map, "ca", folder),
-        quiet: map.get("quiet").and_then(|node| maintenance::hours(walk, node)),
-        seen_url: file(walk, &map, "seen-url-file", folder),
-        people: map.get("people").map_or_else(Vec::new, |node| texts(walk, node, "people", PEOPLE_MAX)),
-        chat: map.get("chat").and_then(|node| chat(walk, node)).unwrap_or_default(),
-        command: map.get("command").map_or_else(Vec::new, |node| command(walk, node, folder)),
-        input: map.get("input").and_then(|node| word(walk, node, "input", &INPUTS)).unwrap_or_default(),
-        proxy: None,
+        url_file,
+        token_file: parse_file_path(walk, &map, "token-file", base_dir),
+        secret_file: parse_file_path(walk, &map, "secret-file", base_dir),
+        ca_file: parse_file_path(walk, &map, "ca", base_dir),
+        quiet_hours: map.get("quiet").and_then(|node| maintenance::parse_quiet_hours(walk, node)),
+        seen_url_file: parse_file_path(walk, &map, "seen-url-file", base_dir),
+        people: map.get("people").map_or_else(Vec::new, |node| parse_string_list(walk, node, "people", MAX_PEOPLE)),
+        chat: map.get("chat").and_then(|node| parse_chat_id(walk, node)).unwrap_or_default(),
+        command: map.get("command").map_or_else(Vec::new, |node| parse_command(walk, node, base_dir)),
+        input: map.get("input").and_then(|node| parse_keyword(walk, node, "input", &INPUT_FORMATS)).unwrap_or_default(),
+        proxy_host: None,
     };
-    without_effect(walk, &map, &receiver);
+    reject_unused_keys(walk, &map, &receiver);
     Some(receiver)
 }
 
-fn without_effect(walk: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &Receiver) {
-    for (key, kinds) in ONLY_FOR {
+fn reject_unused_keys(walk: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &ReceiverConfig) {
+    for (key, kinds) in KIND_SPECIFIC_KEYS {
         if let Some(node) = map.get(key).filter(|_| !kinds.contains(&receiver.kind)) {
             let mut names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
             let last = names.pop().unwrap_or_default();
@@ -192,55 +218,63 @@ fn without_effect(walk: &YamlReader<'_>, map: &YamlMap<'_>, receiver: &Receiver)
         }
     }
     for key in ["url-file", "ca"] {
-        if let Some(node) = map.get(key).filter(|_| receiver.kind == Kind::Command) {
+        if let Some(node) = map.get(key).filter(|_| receiver.kind == ReceiverKind::Command) {
             walk.error(node.position, format!("a command takes no {key}: its program has its own configuration"));
         }
     }
-    if let Some(node) = map.get("people").filter(|_| receiver.kind == Kind::Ntfy && map.get("seen-url-file").is_none())
+    if let Some(node) =
+        map.get("people").filter(|_| receiver.kind == ReceiverKind::Ntfy && map.get("seen-url-file").is_none())
     {
         walk.error(node.position, "people needs seen-url-file: their buttons write to that topic".to_owned());
     }
-    if let Some(node) = map.get("seen-url-file").filter(|_| receiver.url.is_some() && receiver.seen_url == receiver.url)
+    if let Some(node) =
+        map.get("seen-url-file").filter(|_| receiver.url_file.is_some() && receiver.seen_url_file == receiver.url_file)
     {
         walk.error(node.position, "seen-url-file names a second topic, not that of url-file".to_owned());
     }
 }
 
-fn word<T: Copy>(walk: &YamlReader<'_>, node: &YamlNode, key: &str, words: &[(&'static str, T)]) -> Option<T> {
-    let find = |text: &str| words.iter().find(|(word, _)| *word == text).map(|(_, value)| *value);
-    walk.keyword(node.position, walk.text(node, key)?, key, find, words.iter().map(|(word, _)| *word))
+fn parse_keyword<T: Copy>(
+    walk: &YamlReader<'_>,
+    node: &YamlNode,
+    key: &str,
+    keywords: &[(&'static str, T)],
+) -> Option<T> {
+    let find = |text: &str| keywords.iter().find(|(keyword, _)| *keyword == text).map(|(_, value)| *value);
+    walk.keyword(node.position, walk.text(node, key)?, key, find, keywords.iter().map(|(keyword, _)| *keyword))
 }
 
-fn texts(walk: &YamlReader<'_>, node: &YamlNode, key: &str, most: usize) -> Vec<String> {
-    let items = walk.list_up_to(node, key, most).unwrap_or_default();
+fn parse_string_list(walk: &YamlReader<'_>, node: &YamlNode, key: &str, max: usize) -> Vec<String> {
+    let items = walk.list_up_to(node, key, max).unwrap_or_default();
     items.iter().filter_map(|item| walk.text(item, &format!("each entry of {key}"))).map(str::to_owned).collect()
 }
 
-fn chat(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
+fn parse_chat_id(walk: &YamlReader<'_>, node: &YamlNode) -> Option<String> {
     let text = walk.text(node, "chat")?;
-    let channel = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    if text.parse::<i64>().is_err() && !text.strip_prefix('@').is_some_and(channel) {
+    let is_channel = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    if text.parse::<i64>().is_err() && !text.strip_prefix('@').is_some_and(is_channel) {
         walk.error(node.position, "chat is a chat's id, such as \"-1001234567890\", or \"@CHANNEL\"".to_owned());
     }
     Some(text.to_owned())
 }
 
-/// A program with a slash in its name is a file, from the configuration's folder. Any other is looked up in `PATH`.
-fn command(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path) -> Vec<String> {
-    let Some(listed) = walk.list(node, "command") else { return Vec::new() };
-    if listed.is_empty() {
+/// An executable with a slash in its name is relative to the configuration's directory. Any other is looked up in
+/// `PATH`.
+fn parse_command(walk: &YamlReader<'_>, node: &YamlNode, base_dir: &Path) -> Vec<String> {
+    let Some(items) = walk.list(node, "command") else { return Vec::new() };
+    if items.is_empty() {
         walk.error(node.position, "command is a program and its arguments, such as [apprise, -v]".to_owned());
     }
-    let mut words = texts(walk, node, "command", WORDS_MAX);
-    if let Some(program) = words.first_mut().filter(|program| program.contains('/')) {
-        *program = folder.join(&*program).display().to_string();
+    let mut argv = parse_string_list(walk, node, "command", MAX_COMMAND_ARGS);
+    if let Some(program) = argv.first_mut().filter(|program| program.contains('/')) {
+        *program = base_dir.join(&*program).display().to_string();
     }
-    words
+    argv
 }
 
-/// The path of a file, from the configuration's folder or from systemd's credentials. If systemd's variable is not set,
-/// the path keeps the variable's name, so that a later error shows it.
-pub(super) fn file(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, folder: &Path) -> Option<PathBuf> {
+/// Parses a path relative to the configuration's directory or to systemd's credentials directory. If systemd's variable
+/// is not set, the path keeps the variable's name, so that a later error shows it.
+pub(super) fn parse_file_path(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, base_dir: &Path) -> Option<PathBuf> {
     let node = map.get(key)?;
     let text = walk.text(node, key)?;
     if text.contains("://") {
@@ -251,11 +285,11 @@ pub(super) fn file(walk: &YamlReader<'_>, map: &YamlMap<'_>, key: &str, folder: 
         ));
         return None;
     }
-    let credential = text.strip_prefix(CREDENTIALS).and_then(|text| text.strip_prefix('/'));
-    let place = std::env::var_os(CREDENTIALS.trim_start_matches('$'));
-    Some(match (credential, place) {
-        (None, _) => folder.join(text),
-        (Some(name), Some(place)) => Path::new(&place).join(name),
+    let credential = text.strip_prefix(CREDENTIALS_DIR_VAR).and_then(|text| text.strip_prefix('/'));
+    let credentials_dir = std::env::var_os(CREDENTIALS_DIR_VAR.trim_start_matches('$'));
+    Some(match (credential, credentials_dir) {
+        (None, _) => base_dir.join(text),
+        (Some(name), Some(credentials_dir)) => Path::new(&credentials_dir).join(name),
         (Some(_), None) => text.into(),
     })
 }

@@ -1,8 +1,8 @@
-//! `defib.yaml` → [`Config`]. All mistakes are found in one pass.
+//! Parses `defib.yaml` into a [`Config`]. All errors are found in one pass.
 //!
 //! [`keys`] lists every key with its meaning.
 //!
-//! Relative paths start at the file's folder. Relative paths of files that defib writes start at [`home`].
+//! Relative paths are resolved against the file's directory, or against [`state_dir`] for files that defib writes.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -11,208 +11,237 @@ use defib_base::yaml::{self, SourcePosition, YamlErrors, YamlMap, YamlNode, Yaml
 use defib_engine::limit::DisruptionLimits;
 use defib_engine::threshold::ThresholdOverrides;
 
-use super::cluster::{self, Read, Whole};
-use super::fields::{canonical, home, socket};
-use super::keys::{self, names};
-use super::machines::across;
-use super::{Cluster, Config, OperatingMode};
+use super::cluster::{self, GlobalSettings, ParsedCluster};
+use super::cross_checks::check_across_clusters;
+use super::fields::{canonicalize_addr, parse_socket_addr, state_dir};
+use super::keys::{self, key_names};
+use super::{ClusterConfig, Config, OperatingMode};
 use super::{hypervisors, logs, metrics, notify, thresholds};
 
-/// The greatest size of the file in bytes.
-const BYTES_MAX: u64 = 1024 * 1024;
-pub(super) const CLUSTERS_MAX: usize = 500;
+/// The maximum size of the file.
+const MAX_FILE_BYTES: u64 = 1024 * 1024;
+pub(super) const MAX_CLUSTERS: usize = 500;
 /// Network check addresses are probed all the time. More of them would show nothing more.
-pub(super) const CANARIES_MAX: usize = 16;
-pub(super) const NAMES_MAX: usize = 16;
+pub(super) const MAX_NETWORK_CHECKS: usize = 16;
+pub(super) const MAX_HOST_NAMES: usize = 16;
 /// The modes by name.
 pub(super) const MODES: [(&str, OperatingMode); 3] =
     [("observe", OperatingMode::Observe), ("ask", OperatingMode::Ask), ("act", OperatingMode::Act)];
-const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9870);
+const DEFAULT_LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 9870);
 
-/// Reads and validates the file. Whether the armed playbooks exist is not checked: the program does that.
+/// Reads and validates the file. Does not check that the allowed playbooks exist; the binary does that.
 ///
 /// # Errors
-/// Everything that is wrong, in the order of the file.
-pub fn read(file: &Path) -> Result<Config, YamlErrors> {
-    Draft::new(file, &text(file)?).end()
+/// All errors, in file order.
+pub fn load_config(file: &Path) -> Result<Config, YamlErrors> {
+    ParsedConfig::new(file, &read_config_text(file)?).finish()
 }
 
-/// The same for a file without clusters: a rehearsal only needs the receivers of messages.
+/// Like [`load_config`], but `clusters` is optional: a rehearsal only needs the notification receivers.
 ///
 /// # Errors
-/// Every other mistake.
-pub fn read_without_clusters(file: &Path) -> Result<Config, YamlErrors> {
-    let text = text(file)?;
+/// All other errors.
+pub fn load_config_without_clusters(file: &Path) -> Result<Config, YamlErrors> {
+    let text = read_config_text(file)?;
     let walk = YamlReader::new(file, &text);
-    let config = document(&walk, file, false).map(|(config, ..)| config);
+    let config = parse_document(&walk, file, false).map(|(config, ..)| config);
     walk.finish(config)
 }
 
-/// The file's text.
+/// Reads the file's text.
 ///
 /// # Errors
-/// The reason why it cannot be read as text.
-pub fn text(file: &Path) -> Result<String, YamlErrors> {
-    yaml::read_text(file, BYTES_MAX)
+/// The file cannot be read as text.
+pub fn read_config_text(file: &Path) -> Result<String, YamlErrors> {
+    yaml::read_text(file, MAX_FILE_BYTES)
 }
 
-/// Reads as much as possible of a file with mistakes. This is enough to find the journal, and with it the daemon, which
-/// still uses the last valid configuration. In a file that is no YAML, only the entries before the broken one are read.
+/// Parses as much as possible of an invalid file. This is enough to find the journal, and through it the daemon, which
+/// still uses the last valid configuration. After a YAML syntax error, only the entries before the broken one are
+/// parsed.
 #[must_use]
-pub fn in_spite_of_mistakes(file: &Path) -> Option<Config> {
-    let text = text(file).ok()?;
-    let draft = Draft::new(file, &text);
+pub fn load_config_lenient(file: &Path) -> Option<Config> {
+    let text = read_config_text(file).ok()?;
+    let draft = ParsedConfig::new(file, &text);
     if draft.config.is_some() {
         return draft.config;
     }
-    let broken = draft.end().err()?.0.first()?.line;
+    let error_line = draft.finish().err()?.0.first()?.line;
     let is_key = |line: &str| line.starts_with(|first: char| first.is_alphanumeric());
-    let before: Vec<&str> = text.split_inclusive('\n').take(broken).collect();
+    let before: Vec<&str> = text.split_inclusive('\n').take(error_line).collect();
     let entry = before.iter().rposition(|line| is_key(line))?;
-    Draft::new(file, &before[..entry].concat()).config
+    ParsedConfig::new(file, &before[..entry].concat()).config
 }
 
-/// A configuration that was read and is not accepted yet. The caller knows the playbooks, and may add the mistakes of
-/// those that are armed.
+/// A parsed configuration that is not yet accepted. The caller knows the playbooks and may add errors about the allowed
+/// ones.
 #[derive(Debug)]
-pub struct Draft<'a> {
-    /// Collects the mistakes.
+pub struct ParsedConfig<'a> {
+    /// Collects the errors.
     pub walk: YamlReader<'a>,
-    /// The configuration as far as it could be read; none: too little could be read.
+    /// The possibly incomplete configuration; `None` if too little could be parsed.
     pub config: Option<Config>,
-    /// The armed playbooks of all clusters.
-    pub armed: Vec<Armed>,
-    /// The place that names the folder of playbooks; none: it is not named.
-    pub playbooks: Option<SourcePosition>,
+    /// The allowed playbooks of all clusters.
+    pub allowed: Vec<AllowedPlaybook>,
+    /// The position of the key `playbooks`, if present.
+    pub playbooks_position: Option<SourcePosition>,
 }
 
-/// A playbook that a cluster arms.
+/// A playbook that a cluster allows to run.
 #[derive(Clone, Debug)]
-pub struct Armed {
-    /// Its name, as it is written.
+pub struct AllowedPlaybook {
+    /// The name as written in the file.
     pub playbook: String,
-    /// Its place in the file.
-    pub place: SourcePosition,
+    pub position: SourcePosition,
     /// The thresholds of the cluster's findings.
     pub thresholds: ThresholdOverrides,
 }
 
-impl<'a> Draft<'a> {
-    /// Reads a file with this text.
+impl<'a> ParsedConfig<'a> {
+    /// Parses `text` as the contents of `file`.
     #[must_use]
-    pub fn new(file: &'a Path, text: &'a str) -> Draft<'a> {
+    pub fn new(file: &'a Path, text: &'a str) -> ParsedConfig<'a> {
         let walk = YamlReader::new(file, text);
-        match document(&walk, file, true) {
-            Some((config, armed, playbooks)) => Draft { walk, config: Some(config), armed, playbooks },
-            None => Draft { walk, config: None, armed: Vec::new(), playbooks: None },
+        match parse_document(&walk, file, true) {
+            Some((config, allowed, playbooks_position)) => {
+                ParsedConfig { walk, config: Some(config), allowed, playbooks_position }
+            }
+            None => ParsedConfig { walk, config: None, allowed: Vec::new(), playbooks_position: None },
         }
     }
 
-    /// The configuration, if there are no mistakes.
+    /// Returns the configuration if there are no errors.
     ///
     /// # Errors
-    /// Everything that is wrong, in the order of the file.
-    pub fn end(self) -> Result<Config, YamlErrors> {
+    /// All errors, in file order.
+    pub fn finish(self) -> Result<Config, YamlErrors> {
         self.walk.finish(self.config)
     }
 }
 
-/// The configuration, the playbooks that it arms, and the place that names their folder. An invalid mode or address is
-/// replaced by its default, so that the rest is still checked. The mistake in `walk` refuses the file later. `watches`:
-/// the file must name a cluster.
-fn document(walk: &YamlReader<'_>, file: &Path, watches: bool) -> Option<(Config, Vec<Armed>, Option<SourcePosition>)> {
+/// Returns the configuration, its allowed playbooks, and the position of the key `playbooks`. An invalid mode or
+/// address is replaced by its default, so that the rest is still checked; the error in `walk` rejects the file later.
+/// If `require_clusters` is set, the file must contain a cluster.
+fn parse_document(
+    walk: &YamlReader<'_>,
+    file: &Path,
+    require_clusters: bool,
+) -> Option<(Config, Vec<AllowedPlaybook>, Option<SourcePosition>)> {
     let root = yaml::parse(walk)?;
-    let map = walk.map(&root, "the file", &names(keys::FILE))?;
-    let folder = file.parent().unwrap_or(Path::new(""));
+    let map = walk.map(&root, "the file", &key_names(keys::TOP_LEVEL))?;
+    let base_dir = file.parent().unwrap_or(Path::new(""));
     let text = |key: &str| map.get(key).and_then(|node| walk.text(node, key));
-    let mode = mode(walk, &map);
-    let listen = map.get("listen").map_or(Some(LISTEN), |node| listen(walk, node));
-    let metrics_listen = map.get("metrics-listen").and_then(|node| metrics::read(walk, node, folder, listen));
-    let hosts = map.get("names").map_or_else(Vec::new, |node| hosts(walk, node));
-    let canaries = map.get("canaries").map_or_else(Vec::new, |node| canaries(walk, node));
-    let usual = ThresholdOverrides::default();
-    let usual = map.get("thresholds").map_or(usual.clone(), |node| thresholds::read(walk, node, &usual));
-    let disruptive = map.get("disruptive").map_or_else(DisruptionLimits::default, |node| disruptive(walk, node));
-    let notify = map.get("notify").map_or_else(Vec::new, |node| notify::read(walk, node, folder, hosts.first()));
-    let journal = home(folder).join(text("journal").unwrap_or("journal"));
-    let playbooks = text("playbooks").map(|text| folder.join(text));
-    let hypervisors = map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::read(walk, node, folder));
-    let mut own: Vec<_> = listen.into_iter().chain(metrics_listen.iter().map(|one| one.address)).collect();
-    let logs = map.get("logs").and_then(|node| logs::read(walk, node, &own));
-    own.extend(logs.map(|logs| logs.listen));
-    let whole = Whole { folder, thresholds: &usual, hypervisors: &hypervisors, logs: logs.map(|_| &*journal) };
-    let named = if watches { walk.required(&map, "clusters") } else { map.get("clusters") };
-    let read = named.map_or_else(Vec::new, |node| clusters(walk, node, &whole));
-    across(walk, &read, &canaries, &own);
+    let mode = parse_mode(walk, &map);
+    let listen = map.get("listen").map_or(Some(DEFAULT_LISTEN), |node| parse_listen_addr(walk, node));
+    let metrics_listen =
+        map.get("metrics-listen").and_then(|node| metrics::parse_metrics_listener(walk, node, base_dir, listen));
+    let hosts = map.get("names").map_or_else(Vec::new, |node| parse_host_names(walk, node));
+    let network_checks = map.get("canaries").map_or_else(Vec::new, |node| parse_network_checks(walk, node));
+    let defaults = ThresholdOverrides::default();
+    let defaults =
+        map.get("thresholds").map_or(defaults.clone(), |node| thresholds::parse_thresholds(walk, node, &defaults));
+    let disruptive =
+        map.get("disruptive").map_or_else(DisruptionLimits::default, |node| parse_disruptive_limits(walk, node));
+    let notify =
+        map.get("notify").map_or_else(Vec::new, |node| notify::parse_receivers(walk, node, base_dir, hosts.first()));
+    let journal = state_dir(base_dir).join(text("journal").unwrap_or("journal"));
+    let playbooks = text("playbooks").map(|text| base_dir.join(text));
+    let hypervisors =
+        map.get("hypervisors").map_or_else(Vec::new, |node| hypervisors::parse_hypervisors(walk, node, base_dir));
+    let mut listeners: Vec<_> =
+        listen.into_iter().chain(metrics_listen.iter().map(|listener| listener.address)).collect();
+    let logs = map.get("logs").and_then(|node| logs::parse_logs(walk, node, &listeners));
+    listeners.extend(logs.map(|logs| logs.listen));
+    let globals = GlobalSettings {
+        base_dir,
+        thresholds: &defaults,
+        hypervisors: &hypervisors,
+        logs_dir: logs.map(|_| &*journal),
+    };
+    let clusters_node = if require_clusters { walk.required(&map, "clusters") } else { map.get("clusters") };
+    let parsed_clusters = clusters_node.map_or_else(Vec::new, |node| parse_clusters(walk, node, &globals));
+    check_across_clusters(walk, &parsed_clusters, &network_checks, &listeners);
 
-    let mut armed = Vec::new();
-    let mut clusters: Vec<Cluster> = Vec::new();
-    for read in read {
-        let arm = read.cluster.arm.iter().chain(&read.cluster.arm_unproven).cloned().zip(read.arm_places);
-        let thresholds = &read.cluster.thresholds;
-        armed.extend(arm.map(|(playbook, place)| Armed { playbook, place, thresholds: thresholds.clone() }));
-        clusters.push(read.cluster);
+    let mut allowed = Vec::new();
+    let mut clusters: Vec<ClusterConfig> = Vec::new();
+    for parsed in parsed_clusters {
+        let entries = parsed
+            .cluster
+            .allowed_playbooks
+            .iter()
+            .chain(&parsed.cluster.allowed_unproven)
+            .cloned()
+            .zip(parsed.allowed_positions);
+        let thresholds = &parsed.cluster.thresholds;
+        allowed.extend(entries.map(|(playbook, position)| AllowedPlaybook {
+            playbook,
+            position,
+            thresholds: thresholds.clone(),
+        }));
+        clusters.push(parsed.cluster);
     }
-    let canaries = canaries.into_iter().map(|(address, _)| address).collect();
+    let network_checks = network_checks.into_iter().map(|(address, _)| address).collect();
     Some((
         Config {
             file: file.to_owned(),
             text: walk.source().to_owned(),
             mode: mode.unwrap_or_default(),
-            journal,
-            listen: listen.unwrap_or(LISTEN),
+            journal_dir: journal,
+            listen: listen.unwrap_or(DEFAULT_LISTEN),
             metrics_listen,
-            full_metrics: map.get("metrics").and_then(|node| metrics::is_full(walk, node)).unwrap_or(false),
-            names: hosts,
-            playbooks,
-            canaries,
-            disruptive,
-            notify,
+            full_metrics: map.get("metrics").and_then(|node| metrics::parse_full_metrics(walk, node)).unwrap_or(false),
+            host_names: hosts,
+            playbooks_dir: playbooks,
+            network_checks,
+            disruptive_limits: disruptive,
+            receivers: notify,
             logs,
             hypervisors: hypervisors.into_iter().filter_map(|(_, hypervisor)| hypervisor).collect(),
             clusters,
         },
-        armed,
+        allowed,
         map.get("playbooks").map(|node| node.position),
     ))
 }
 
-fn mode(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMode> {
+fn parse_mode(walk: &YamlReader<'_>, map: &YamlMap<'_>) -> Option<OperatingMode> {
     let Some(node) = map.get("mode") else { return Some(OperatingMode::default()) };
-    let find = |text: &str| MODES.iter().find(|(word, _)| *word == text).map(|(_, mode)| *mode);
-    walk.keyword(node.position, walk.text(node, "mode")?, "mode", find, MODES.iter().map(|(word, _)| *word))
+    let find = |text: &str| MODES.iter().find(|(keyword, _)| *keyword == text).map(|(_, mode)| *mode);
+    walk.keyword(node.position, walk.text(node, "mode")?, "mode", find, MODES.iter().map(|(keyword, _)| *keyword))
 }
 
-/// How often machines may be rebooted. Missing keys have their defaults.
-fn disruptive(walk: &YamlReader<'_>, node: &YamlNode) -> DisruptionLimits {
-    let usual = DisruptionLimits::default();
-    let Some(map) = walk.map(node, "disruptive", &names(keys::DISRUPTIVE)) else { return usual };
-    let limit = |key: &str, usual| map.get(key).and_then(|node| walk.limit(node, key)).unwrap_or(usual);
-    DisruptionLimits { per_node: limit("per-node", usual.per_node), per_fleet: limit("per-fleet", usual.per_fleet) }
+/// Parses the reboot limits. Missing keys get their defaults.
+fn parse_disruptive_limits(walk: &YamlReader<'_>, node: &YamlNode) -> DisruptionLimits {
+    let defaults = DisruptionLimits::default();
+    let Some(map) = walk.map(node, "disruptive", &key_names(keys::DISRUPTIVE)) else { return defaults };
+    let limit = |key: &str, default| map.get(key).and_then(|node| walk.limit(node, key)).unwrap_or(default);
+    DisruptionLimits {
+        per_node: limit("per-node", defaults.per_node),
+        per_fleet: limit("per-fleet", defaults.per_fleet),
+    }
 }
 
-/// Changes one of these limits, written as in the file.
+/// Overrides one reboot limit. `value` has the same syntax as in the file.
 ///
 /// # Errors
-/// What is wrong with the key or the value.
-pub fn set_disruptive(disruptive: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
+/// The key or the value is invalid.
+pub fn override_disruptive_limit(disruptive: &mut DisruptionLimits, key: &str, value: &str) -> Result<(), YamlErrors> {
     let file = format!("disruptive.{key}");
     let walk = YamlReader::new(Path::new(&file), value);
-    let read = yaml::parse(&walk).and_then(|node| {
+    let result = yaml::parse(&walk).and_then(|node| {
         match key {
             "per-node" => disruptive.per_node = walk.limit(&node, key)?,
             "per-fleet" => disruptive.per_fleet = walk.limit(&node, key)?,
-            _ => {
-                walk.error(node.position, format!("no figure {key}; there are {}", names(keys::DISRUPTIVE).join(", ")))
-            }
+            _ => walk
+                .error(node.position, format!("no figure {key}; there are {}", key_names(keys::DISRUPTIVE).join(", "))),
         }
         Some(())
     });
-    walk.finish(read)
+    walk.finish(result)
 }
 
-fn listen(walk: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
-    let address = canonical(walk.parse(node, "listen", "an address with a port, such as 127.0.0.1:9870")?);
+fn parse_listen_addr(walk: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
+    let address = canonicalize_addr(walk.parse(node, "listen", "an address with a port, such as 127.0.0.1:9870")?);
     if !address.ip().is_loopback() {
         let text = format!("listen {address} is reachable from outside; only a loopback address is served");
         walk.error(node.position, text);
@@ -221,35 +250,35 @@ fn listen(walk: &YamlReader<'_>, node: &YamlNode) -> Option<SocketAddr> {
     Some(address)
 }
 
-/// Names of hosts, without ports.
-fn hosts(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
-    let items = walk.list_up_to(node, "names", NAMES_MAX).unwrap_or_default();
-    let read = |node: &YamlNode| {
+/// Parses host names without ports.
+fn parse_host_names(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<String> {
+    let items = walk.list_up_to(node, "names", MAX_HOST_NAMES).unwrap_or_default();
+    let parse_item = |node: &YamlNode| {
         let name = walk.text(node, "name")?;
-        let plain = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '.' | '-');
-        if name.is_empty() || !name.chars().all(plain) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
+        if name.is_empty() || !name.chars().all(is_allowed) {
             walk.error(node.position, format!("name {name} is no host's name, such as ops.example (without a port)"));
             return None;
         }
         Some((name.to_owned(), node.position))
     };
-    let names: Vec<_> = items.iter().filter_map(read).collect();
-    walk.check_unique("name", names.iter().map(|(name, place)| (name, *place)));
+    let names: Vec<_> = items.iter().filter_map(parse_item).collect();
+    walk.check_unique("name", names.iter().map(|(name, position)| (name, *position)));
     names.into_iter().map(|(name, _)| name).collect()
 }
 
-fn canaries(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
-    let items = walk.list_up_to(node, "canaries", CANARIES_MAX).unwrap_or_default();
-    let read = |node| socket(walk, node, "canary", None).map(|address| (address, node.position));
-    let canaries: Vec<_> = items.iter().filter_map(read).collect();
-    walk.check_unique("canary", canaries.iter().copied());
-    canaries
+fn parse_network_checks(walk: &YamlReader<'_>, node: &YamlNode) -> Vec<(SocketAddr, SourcePosition)> {
+    let items = walk.list_up_to(node, "canaries", MAX_NETWORK_CHECKS).unwrap_or_default();
+    let parse_item = |node| parse_socket_addr(walk, node, "canary", None).map(|address| (address, node.position));
+    let network_checks: Vec<_> = items.iter().filter_map(parse_item).collect();
+    walk.check_unique("canary", network_checks.iter().copied());
+    network_checks
 }
 
-fn clusters(walk: &YamlReader<'_>, node: &YamlNode, whole: &Whole<'_>) -> Vec<Read> {
-    let Some(items) = walk.list_up_to(node, "clusters", CLUSTERS_MAX) else { return Vec::new() };
+fn parse_clusters(walk: &YamlReader<'_>, node: &YamlNode, globals: &GlobalSettings<'_>) -> Vec<ParsedCluster> {
+    let Some(items) = walk.list_up_to(node, "clusters", MAX_CLUSTERS) else { return Vec::new() };
     if items.is_empty() {
         walk.error(node.position, "clusters is empty; at least one is watched".to_owned());
     }
-    items.iter().filter_map(|item| cluster::read(walk, item, whole)).collect()
+    items.iter().filter_map(|item| cluster::parse_cluster(walk, item, globals)).collect()
 }

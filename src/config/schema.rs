@@ -1,77 +1,81 @@
-//! The JSON Schema of `defib.yaml`, made from the table of its keys (`keys`).
+//! The JSON Schema of `defib.yaml`, generated from the table of its keys (`keys`).
 //!
-//! It is for editors: names, keys and shapes. `defib config check` finds mistakes that involve two keys or another
-//! file.
+//! Intended for editors, it covers names, keys and types. `defib config check` finds errors that involve two keys or
+//! another file.
 
 use defib_base::yaml::{DURATION_PATTERN, LIMIT_PATTERN, NAME_PATTERN};
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::threshold::ThresholdUnit;
 use serde_json::{Map, Value, json};
 
-use super::keys::{self, Key, Shape};
+use super::keys::{self, KeySpec, ValueType};
 use super::thresholds;
 
 /// The schema, as JSON Schema 2020-12.
 #[must_use]
-pub fn schema() -> Value {
-    let mut schema = map(keys::FILE);
+pub fn config_schema() -> Value {
+    let mut schema = object_schema(keys::TOP_LEVEL);
     if let Value::Object(schema) = &mut schema {
         schema.insert("$schema".to_owned(), json!("https://json-schema.org/draft/2020-12/schema"));
         schema.insert("title".to_owned(), json!("The configuration of defib"));
-        schema.insert("$defs".to_owned(), json!({ "thresholds": findings() }));
+        schema.insert("$defs".to_owned(), json!({ "thresholds": thresholds_schema() }));
     }
     schema
 }
 
-fn map(keys: &[Key]) -> Value {
+fn object_schema(keys: &[KeySpec]) -> Value {
     let required: Vec<&str> = keys.iter().filter(|key| key.required).map(|key| key.name).collect();
-    let property = |key: &Key| {
-        let mut shape = of(&key.shape);
-        if let Value::Object(shape) = &mut shape {
-            shape.insert("description".to_owned(), json!(key.about));
+    let property = |key: &KeySpec| {
+        let mut schema = value_schema(&key.value_type);
+        if let Value::Object(schema) = &mut schema {
+            schema.insert("description".to_owned(), json!(key.description));
         }
-        (key.name.to_owned(), shape)
+        (key.name.to_owned(), schema)
     };
     let properties: Map<String, Value> = keys.iter().map(property).collect();
     json!({ "type": "object", "additionalProperties": false, "required": required, "properties": properties })
 }
 
-fn of(shape: &Shape) -> Value {
-    match shape {
-        Shape::Text => json!({ "type": "string", "minLength": 1 }),
-        Shape::Name => text(NAME_PATTERN),
-        Shape::Form(pattern) => text(pattern),
-        Shape::Word(words) => json!({ "enum": words() }),
-        Shape::Duration => text(DURATION_PATTERN),
-        Shape::Limit => text(LIMIT_PATTERN),
-        Shape::Number(least, most) => json!({ "type": "integer", "minimum": least, "maximum": most }),
-        Shape::Map(keys) => map(keys),
-        Shape::Named(keys, most) => json!({
-            "type": "object", "propertyNames": text(NAME_PATTERN), "additionalProperties": map(keys), "maxProperties": most
+fn value_schema(value_type: &ValueType) -> Value {
+    match value_type {
+        ValueType::Text => json!({ "type": "string", "minLength": 1 }),
+        ValueType::Name => string_schema(NAME_PATTERN),
+        ValueType::Pattern(pattern) => string_schema(pattern),
+        ValueType::Keyword(keywords) => json!({ "enum": keywords() }),
+        ValueType::Duration => string_schema(DURATION_PATTERN),
+        ValueType::Limit => string_schema(LIMIT_PATTERN),
+        ValueType::Number(min, max) => json!({ "type": "integer", "minimum": min, "maximum": max }),
+        ValueType::Map(keys) => object_schema(keys),
+        ValueType::NamedMaps(keys, max) => json!({
+            "type": "object", "propertyNames": string_schema(NAME_PATTERN), "additionalProperties": object_schema(keys), "maxProperties": max
         }),
-        Shape::List(item, most) => json!({ "type": "array", "items": of(item), "maxItems": most }),
-        Shape::Thresholds => json!({ "$ref": "#/$defs/thresholds" }),
-        Shape::Either(one, other) => json!({ "anyOf": [of(one), of(other)] }),
+        ValueType::List(item, max) => json!({ "type": "array", "items": value_schema(item), "maxItems": max }),
+        ValueType::Thresholds => json!({ "$ref": "#/$defs/thresholds" }),
+        ValueType::Either(first, second) => json!({ "anyOf": [value_schema(first), value_schema(second)] }),
     }
 }
 
-fn text(pattern: &str) -> Value {
+fn string_schema(pattern: &str) -> Value {
     json!({ "type": "string", "pattern": pattern })
 }
 
-/// Every finding with its thresholds and waits.
-fn findings() -> Value {
-    let figure = |rule: &DiagnosisRule, key: &str| match rule.thresholds.iter().find(|one| one.name == key) {
-        Some(one) => match one.unit {
-            ThresholdUnit::Time => text(DURATION_PATTERN),
-            ThresholdUnit::Count => json!({ "type": "integer", "minimum": one.min, "maximum": one.max }),
-            _ => json!({ "type": "number", "minimum": one.min, "maximum": one.max }),
-        },
-        // The other keys are durations: how long a condition must last before its finding opens or closes.
-        None => text(DURATION_PATTERN),
-    };
+/// Returns the schema of every finding's thresholds and delays.
+fn thresholds_schema() -> Value {
+    let threshold_schema =
+        |rule: &DiagnosisRule, key: &str| match rule.thresholds.iter().find(|threshold| threshold.name == key) {
+            Some(threshold) => match threshold.unit {
+                ThresholdUnit::Time => string_schema(DURATION_PATTERN),
+                ThresholdUnit::Count => {
+                    json!({ "type": "integer", "minimum": threshold.min, "maximum": threshold.max })
+                }
+                _ => json!({ "type": "number", "minimum": threshold.min, "maximum": threshold.max }),
+            },
+            // The other keys are durations: how long a condition must last before its finding opens or closes.
+            None => string_schema(DURATION_PATTERN),
+        };
     let finding = |rule: &&'static DiagnosisRule| {
-        let keys: Map<String, Value> = thresholds::keys(rule).map(|key| (key.to_owned(), figure(rule, key))).collect();
+        let keys: Map<String, Value> =
+            thresholds::threshold_keys(rule).map(|key| (key.to_owned(), threshold_schema(rule, key))).collect();
         (rule.name.to_owned(), json!({ "type": "object", "additionalProperties": false, "properties": keys }))
     };
     let findings: Map<String, Value> = diagnosis::ALL_RULES.iter().map(finding).collect();

@@ -9,50 +9,55 @@ use std::time::Duration;
 
 use defib_base::yaml::{YamlNode, YamlReader, quote_value};
 
-use super::fields::{home, path};
-use super::keys::{self, names};
+use super::fields::{parse_path, state_dir};
+use super::keys::{self, key_names};
 
 /// Shorter intervals would be replication, which etcd does itself.
-const EVERY_MIN: Duration = Duration::from_secs(60);
-const EVERY_MAX: Duration = Duration::from_secs(30 * 24 * 60 * 60);
-const KEEP: usize = 14;
-pub(super) const KEEP_MAX: usize = 1_000;
+const MIN_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_INTERVAL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const DEFAULT_KEEP: usize = 14;
+pub(super) const MAX_KEEP: usize = 1_000;
 
 /// When snapshots of a cluster's etcd are taken, how many are kept, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Schedule {
-    /// The time between two snapshots; a minute to 30 days.
-    pub every: Duration,
-    /// How many snapshots are kept, the newest; 1 to 1000.
+pub struct SnapshotSchedule {
+    /// The time between two snapshots, from one minute to 30 days.
+    pub interval: Duration,
+    /// How many of the newest snapshots are kept, 1 to 1000.
     pub keep: usize,
-    /// The folder of the snapshots. Clusters may share it.
-    pub folder: PathBuf,
+    /// The snapshot directory. Clusters may share it.
+    pub dir: PathBuf,
 }
 
-/// Reads the key. `asked`: the cluster has a certificate for etcd, which a snapshot needs.
-pub(super) fn read(walk: &YamlReader<'_>, node: &YamlNode, folder: &Path, asked: bool) -> Option<Schedule> {
-    let map = walk.map(node, "snapshots", &names(keys::SNAPSHOTS))?;
-    if !asked {
+/// Parses the key. `has_etcd` is whether the cluster has a certificate for etcd, which a snapshot needs.
+pub(super) fn parse_snapshots(
+    walk: &YamlReader<'_>,
+    node: &YamlNode,
+    base_dir: &Path,
+    has_etcd: bool,
+) -> Option<SnapshotSchedule> {
+    let map = walk.map(node, "snapshots", &key_names(keys::SNAPSHOTS))?;
+    if !has_etcd {
         walk.error(
             node.position,
             "snapshots need the key \"etcd\" beside them: a certificate that etcd takes".to_owned(),
         );
     }
-    let every = walk.required(&map, "every").and_then(|node| every(walk, node));
-    let keep = map.get("keep").map_or(Some(KEEP), |node| walk.count(node, "keep", KEEP_MAX));
-    let folder = path(walk, &map, "folder", home(folder));
-    Some(Schedule { every: every?, keep: keep?, folder: folder? })
+    let interval = walk.required(&map, "every").and_then(|node| parse_interval(walk, node));
+    let keep = map.get("keep").map_or(Some(DEFAULT_KEEP), |node| walk.count(node, "keep", MAX_KEEP));
+    let dir = parse_path(walk, &map, "folder", state_dir(base_dir));
+    Some(SnapshotSchedule { interval: interval?, keep: keep?, dir: dir? })
 }
 
-fn every(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
+fn parse_interval(walk: &YamlReader<'_>, node: &YamlNode) -> Option<Duration> {
     let text = walk.text(node, "every")?;
-    let Ok(every) = humantime::parse_duration(text) else {
+    let Ok(interval) = humantime::parse_duration(text) else {
         walk.error(node.position, format!("every {} is not a duration such as 6h or 1day", quote_value(text)));
         return None;
     };
-    if !(EVERY_MIN..=EVERY_MAX).contains(&every) {
+    if !(MIN_INTERVAL..=MAX_INTERVAL).contains(&interval) {
         walk.error(node.position, format!("every {} is not between 1m and 30 days", quote_value(text)));
         return None;
     }
-    Some(every)
+    Some(interval)
 }

@@ -2,27 +2,27 @@
 
 use defib_engine::observation::{PROBES, ProbeRequirement, ProbeScope, ProbeSpec};
 
-use super::Cluster;
+use super::ClusterConfig;
 
-impl Cluster {
-    /// The kinds of probe that this configuration allows, in order. Every other kind is missing.
-    pub fn sources(&self) -> impl Iterator<Item = &'static ProbeSpec> {
+impl ClusterConfig {
+    /// Returns the probe kinds that this configuration enables, in order. All other kinds are unavailable.
+    pub fn enabled_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
         PROBES.iter().filter(|spec| match spec.scope {
-            ProbeScope::Vip => self.vip.is_some() && self.gives(spec.requires),
+            ProbeScope::Vip => self.vip.is_some() && self.satisfies(spec.requires),
             ProbeScope::Observer => false,
-            ProbeScope::Node | ProbeScope::NodesOfHost | ProbeScope::Cluster => self.gives(spec.requires),
+            ProbeScope::Node | ProbeScope::NodesOfHost | ProbeScope::Cluster => self.satisfies(spec.requires),
         })
     }
 
-    /// The kinds of probe without a credential here, which can still check whether a port accepts connections.
-    pub fn ports_alone(&self) -> impl Iterator<Item = &'static ProbeSpec> {
-        let connects = |spec: &&ProbeSpec| spec.kind.works_without_credential() && !self.gives(spec.requires);
-        PROBES.iter().filter(connects).filter(|spec| spec.scope != ProbeScope::Vip || self.vip.is_some())
+    /// Returns the probe kinds that lack a credential but can still check whether a port accepts connections.
+    pub fn port_only_probes(&self) -> impl Iterator<Item = &'static ProbeSpec> {
+        let is_port_only = |spec: &&ProbeSpec| spec.kind.works_without_credential() && !self.satisfies(spec.requires);
+        PROBES.iter().filter(is_port_only).filter(|spec| spec.scope != ProbeScope::Vip || self.vip.is_some())
     }
 
     /// Whether the configuration has what a probe needs.
-    pub fn gives(&self, needs: ProbeRequirement) -> bool {
-        match needs {
+    pub fn satisfies(&self, requirement: ProbeRequirement) -> bool {
+        match requirement {
             ProbeRequirement::Nothing | ProbeRequirement::Daemon => true,
             ProbeRequirement::Credential => self.kubernetes.is_some() || self.etcd.is_some() || self.talos.is_some(),
             ProbeRequirement::Kubernetes => self.kubernetes.is_some(),
@@ -33,7 +33,7 @@ impl Cluster {
             ProbeRequirement::EtcdMetrics => self.etcd_metrics.is_some(),
             ProbeRequirement::Snapshots => self.snapshots.is_some(),
             ProbeRequirement::Hypervisor => self.hypervisor.is_some(),
-            ProbeRequirement::Logs => self.logs.is_some() && self.talos.is_some(),
+            ProbeRequirement::Logs => self.logs_dir.is_some() && self.talos.is_some(),
             ProbeRequirement::ClusterApi => self.cluster_api.is_some(),
         }
     }

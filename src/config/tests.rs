@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-const WHOLE: &str = r#"
+const FULL_CONFIG: &str = r#"
 mode: act
 journal: state/journal
 listen: "[::1]:9870"
@@ -32,133 +32,136 @@ clusters:
         address: 2001:db8::1
 "#;
 
-fn read_text(text: impl AsRef<[u8]>) -> Result<Config, YamlErrors> {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("defib.yaml");
+fn load_text(text: impl AsRef<[u8]>) -> Result<Config, YamlErrors> {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("defib.yaml");
     std::fs::write(&file, text).unwrap();
-    read(&file)
+    load_config(&file)
 }
 
 /// Every problem as `line:column: text`.
-fn problems(text: impl AsRef<[u8]>) -> Vec<String> {
-    let YamlErrors(problems) = read_text(text).expect_err("it is wrong");
+fn error_lines(text: impl AsRef<[u8]>) -> Vec<String> {
+    let YamlErrors(problems) = load_text(text).expect_err("it is wrong");
     problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.message)).collect()
 }
 
-/// A cluster with these lines in place of its nodes.
-fn with(lines: &str) -> String {
+/// Returns a configuration with one cluster, followed by `lines`.
+fn config_with(lines: &str) -> String {
     format!("clusters:\n  - name: lab\n    nodes: [{{ name: cp1, address: 192.0.2.1 }}]\n{lines}\n")
 }
 
 #[test]
-fn a_whole_file_is_read() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("defib.yaml");
-    std::fs::write(&file, WHOLE).unwrap();
-    let config = read(&file).unwrap();
+fn parses_full_config() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("defib.yaml");
+    std::fs::write(&file, FULL_CONFIG).unwrap();
+    let config = load_config(&file).unwrap();
     assert_eq!(config.mode, OperatingMode::Act);
-    assert_eq!(config.journal, folder.path().join("state/journal"));
-    assert_eq!(config.playbooks, Some(folder.path().join("playbooks")));
+    assert_eq!(config.journal_dir, dir.path().join("state/journal"));
+    assert_eq!(config.playbooks_dir, Some(dir.path().join("playbooks")));
     assert_eq!(config.listen.to_string(), "[::1]:9870");
-    assert_eq!(config.names, ["ops.example"]);
-    assert_eq!(config.canaries, ["192.0.2.254:9".parse().unwrap()]);
+    assert_eq!(config.host_names, ["ops.example"]);
+    assert_eq!(config.network_checks, ["192.0.2.254:9".parse().unwrap()]);
     let [lab, home] = config.clusters.as_slice() else { unreachable!() };
     assert_eq!(lab.vip.as_ref().unwrap().to_string(), "192.0.2.100:6443");
     assert_eq!((lab.ports.apiserver, lab.ports.etcd, lab.ports.talos), (6443, 2479, 50000));
-    assert_eq!(lab.arm, ["restart-kubelet"]);
+    assert_eq!(lab.allowed_playbooks, ["restart-kubelet"]);
     assert_eq!((lab.nodes[1].name.as_str(), lab.nodes[1].address.to_string().as_str()), ("cp2", "192.0.2.2"));
-    let Some(Kubernetes::Pem(kubernetes)) = &lab.kubernetes else { unreachable!() };
-    assert_eq!(kubernetes.ca, folder.path().join("pki/a.crt"));
+    let Some(KubernetesCredential::Pem(kubernetes)) = &lab.kubernetes else { unreachable!() };
+    assert_eq!(kubernetes.ca, dir.path().join("pki/a.crt"));
     assert_eq!(kubernetes.key, Path::new("/etc/b.key"));
     assert!(lab.etcd.is_none());
     assert_eq!(lab.talos.as_ref().unwrap().context.as_deref(), Some("lab"));
-    assert_eq!((&home.vip, home.arm.len()), (&None, 0));
+    assert_eq!((&home.vip, home.allowed_playbooks.len()), (&None, 0));
 }
 
-/// A service may not write to /etc, and the same file must also work in other folders.
+/// A service may not write to /etc, and the same file must also work in other directories.
 #[test]
-fn what_a_service_writes_lies_below_var() {
-    let text = WHOLE.replace(
+fn service_writes_under_var_lib() {
+    let text = FULL_CONFIG.replace(
         "    talos: {",
         "    etcd: { ca: a, certificate: b, key: c }\n    snapshots: { every: 6h, folder: copies }\n    talos: {",
     );
-    let of = |file: &str| Draft::new(Path::new(file), &text).end().unwrap();
-    let written = |config: &Config| {
+    let parse = |file: &str| ParsedConfig::new(Path::new(file), &text).finish().unwrap();
+    let written_paths = |config: &Config| {
         let cluster = &config.clusters[0];
-        let kubeconfig = cluster.lifeline.as_ref().and_then(|lifeline| lifeline.kubeconfig.as_ref()).unwrap();
-        [config.journal.clone(), cluster.snapshots.as_ref().unwrap().folder.clone(), kubeconfig.file.clone()]
+        let kubeconfig = cluster.api_fallback.as_ref().and_then(|fallback| fallback.kubeconfig.as_ref()).unwrap();
+        [config.journal_dir.clone(), cluster.snapshots.as_ref().unwrap().dir.clone(), kubeconfig.file.clone()]
     };
-    let service = of("/etc/defib/defib.yaml");
+    let service = parse("/etc/defib/defib.yaml");
     assert_eq!(
-        written(&service),
+        written_paths(&service),
         ["state/journal", "copies", "out"].map(|name| Path::new("/var/lib/defib").join(name))
     );
-    assert_eq!(service.playbooks.as_deref(), Some(Path::new("/etc/defib/playbooks")), "what is only read");
-    assert_eq!(written(&of("defib.yaml")), ["state/journal", "copies", "out"].map(PathBuf::from));
+    assert_eq!(service.playbooks_dir.as_deref(), Some(Path::new("/etc/defib/playbooks")), "what is only read");
+    assert_eq!(written_paths(&parse("defib.yaml")), ["state/journal", "copies", "out"].map(PathBuf::from));
 }
 
 #[test]
-fn a_kubeconfig_stands_for_three_files_and_not_beside_them() {
-    let read = |value: &str| read_text(with(&format!("    kubernetes: {value}")));
-    let config = read("{ kubeconfig: admin.conf, context: a@prod }").unwrap();
-    let Some(Kubernetes::Kubeconfig(user)) = &config.clusters[0].kubernetes else { unreachable!() };
+fn kubeconfig_and_pem_files_are_mutually_exclusive() {
+    let parse = |value: &str| load_text(config_with(&format!("    kubernetes: {value}")));
+    let config = parse("{ kubeconfig: admin.conf, context: a@prod }").unwrap();
+    let Some(KubernetesCredential::Kubeconfig(user)) = &config.clusters[0].kubernetes else { unreachable!() };
     assert_eq!(user.kubeconfig, config.file.with_file_name("admin.conf"));
     assert_eq!(user.context.as_deref(), Some("a@prod"));
-    let wrong = |value: &str| problems(with(&format!("    kubernetes: {value}")));
+    let errors_for = |value: &str| error_lines(config_with(&format!("    kubernetes: {value}")));
     assert_eq!(
-        wrong("{ kubeconfig: admin.conf, ca: a.crt }"),
+        errors_for("{ kubeconfig: admin.conf, ca: a.crt }"),
         ["4:47: ca does not stand beside a kubeconfig: kubernetes has that, or ca, certificate and key"]
     );
-    assert!(wrong("{ context: a }")[0].contains("lacks the key \"kubeconfig\""));
+    assert!(errors_for("{ context: a }")[0].contains("lacks the key \"kubeconfig\""));
 }
 
 #[test]
-fn etcd_shows_its_figures_where_it_is_said() {
+fn parses_etcd_metrics_endpoint() {
     let etcd = "    etcd: { ca: a, certificate: b, key: c }";
-    let read = |lines: &str| read_text(with(lines)).unwrap().clusters[0].etcd_metrics;
-    let at = |tls, port| Some(EtcdMetrics { tls, port });
-    assert_eq!(read(""), None);
-    assert_eq!(read(etcd), at(true, 2379));
-    assert_eq!(read(&format!("{etcd}\n    ports: {{ etcd: 2479 }}")), at(true, 2479));
-    assert_eq!(read(&format!("{etcd}\n    etcd-metrics: https://:2383")), at(true, 2383));
-    assert_eq!(read(&format!("{etcd}\n    etcd-metrics: off")), None);
-    assert_eq!(read("    etcd-metrics: http://:2381/"), at(false, 2381));
-    let wrong = |value: &str| problems(with(&format!("{etcd}\n    etcd-metrics: {value}")));
+    let parse = |lines: &str| load_text(config_with(lines)).unwrap().clusters[0].etcd_metrics;
+    let endpoint = |tls, port| Some(EtcdMetricsConfig { tls, port });
+    assert_eq!(parse(""), None);
+    assert_eq!(parse(etcd), endpoint(true, 2379));
+    assert_eq!(parse(&format!("{etcd}\n    ports: {{ etcd: 2479 }}")), endpoint(true, 2479));
+    assert_eq!(parse(&format!("{etcd}\n    etcd-metrics: https://:2383")), endpoint(true, 2383));
+    assert_eq!(parse(&format!("{etcd}\n    etcd-metrics: off")), None);
+    assert_eq!(parse("    etcd-metrics: http://:2381/"), endpoint(false, 2381));
+    let errors_for = |value: &str| error_lines(config_with(&format!("{etcd}\n    etcd-metrics: {value}")));
     for value in ["https://192.0.2.1:2379", "http://:0", "http://:70000", "2381", "https", "[]"] {
-        let found = wrong(value);
-        assert!(found.len() == 1 && found[0].starts_with("5:19: ") && found[0].contains("etcd-metrics"), "{found:?}");
+        let errors = errors_for(value);
+        assert!(
+            errors.len() == 1 && errors[0].starts_with("5:19: ") && errors[0].contains("etcd-metrics"),
+            "{errors:?}"
+        );
     }
     assert_eq!(
-        problems(with("    etcd-metrics: https://:2379")),
+        error_lines(config_with("    etcd-metrics: https://:2379")),
         ["4:19: etcd-metrics https://:2379 needs the key etcd: a certificate that etcd takes"]
     );
 }
 
 #[test]
-fn what_is_left_out_has_its_default() {
-    let config = read_text("clusters: [{ name: a, nodes: [{ name: n, address: 192.0.2.1 }], arm: }]").unwrap();
+fn omitted_keys_get_defaults() {
+    let config = load_text("clusters: [{ name: a, nodes: [{ name: n, address: 192.0.2.1 }], arm: }]").unwrap();
     assert_eq!(config.mode, OperatingMode::Observe);
     assert_eq!(config.listen.to_string(), "127.0.0.1:9870");
-    assert_eq!(config.journal, config.file.with_file_name("journal"));
-    assert_eq!((config.playbooks, config.canaries.len()), (None, 0));
+    assert_eq!(config.journal_dir, config.file.with_file_name("journal"));
+    assert_eq!((config.playbooks_dir, config.network_checks.len()), (None, 0));
 }
 
 #[test]
-fn a_problem_is_shown_at_its_place() {
+fn error_shows_source_position() {
     let text = "clusters:\n  - name: lab\n    vip: 192.0.2.100:6443\n    nodes:\n      - { name: cp1, address: 192.0.2.100 }\n";
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("defib.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("defib.yaml");
     std::fs::write(&file, text).unwrap();
-    let shown = read(&file).unwrap_err().to_string();
+    let rendered = load_config(&file).unwrap_err().to_string();
     let expected = "defib.yaml:5:31: node address 192.0.2.100 is the vip's own, on line 3; a node needs its own address
   5 |       - { name: cp1, address: 192.0.2.100 }
     |                               ^";
-    assert_eq!(shown.strip_prefix(&format!("{}/", folder.path().display())), Some(expected));
+    assert_eq!(rendered.strip_prefix(&format!("{}/", dir.path().display())), Some(expected));
 }
 
 #[test]
-fn every_mistake_is_found_at_once() {
-    let found = problems(
+fn reports_all_errors_at_once() {
+    let errors = error_lines(
         "\
 mode: acting
 listen: 0.0.0.0:9870
@@ -181,7 +184,7 @@ clusters:
 ",
     );
     assert_eq!(
-        found,
+        errors,
         [
             "1:7: mode \"acting\" is not one of observe, ask, act",
             "2:9: listen 0.0.0.0:9870 is reachable from outside; only a loopback address is served",
@@ -209,9 +212,9 @@ clusters:
 }
 
 #[test]
-fn single_mistakes() {
+fn reports_individual_errors() {
     let many_nodes = (1..=10).map(|n| format!("{{ name: n{n}, address: 192.0.2.{n} }}")).collect::<Vec<_>>().join(", ");
-    let many = |count: usize| {
+    let many_clusters = |count: usize| {
         let cluster = |n: usize| {
             format!("  - {{ name: c{n}, nodes: [{{ name: a, address: 127.1.{}.{} }}] }}\n", n / 250, n % 250 + 1)
         };
@@ -232,115 +235,121 @@ fn single_mistakes() {
         ("? [a]\n: b".to_owned(), "1:3: a key is text"),
         ("a: b\n---\nc: d".to_owned(), "2:1: a second document begins here"),
         ("x: ".to_owned() + &"[".repeat(100), "this is no YAML"),
-        (many(501), "clusters has 501 entries, and 500 are the most"),
+        (many_clusters(501), "clusters has 501 entries, and 500 are the most"),
         (format!("clusters: [{{ name: a, nodes: [{many_nodes}] }}]"), "10 nodes are more than 9"),
         ("clusters: [{ name: a, nodes: [] }]".to_owned(), "nodes is empty"),
         (
-            with("  - { name: lab, nodes: [{ name: a, address: 192.0.2.9 }] }"),
+            config_with("  - { name: lab, nodes: [{ name: a, address: 192.0.2.9 }] }"),
             "4:13: cluster lab stands on line 2 already",
         ),
         (
-            with("  - { name: b, nodes: [{ name: a, address: 192.0.2.1 }] }"),
+            config_with("  - { name: b, nodes: [{ name: a, address: 192.0.2.1 }] }"),
             "192.0.2.1 belongs to another cluster, on line 3",
         ),
-        (with("    arm: [a, a]"), "4:14: playbook a stands on line 4 already"),
-        (with("    arm: a"), "4:10: arm is a list"),
-        (with("    vip: 192.0.2.300"), "4:10: vip \"192.0.2.300\" is not an address such as"),
-        (with("    vip: 0.0.0.0"), "vip 0.0.0.0 is not the address"),
-        (with("listen: 9870"), "4:9: listen \"9870\" is not an address with a port"),
-        (with("listen: []"), "4:9: listen is text"),
+        (config_with("    arm: [a, a]"), "4:14: playbook a stands on line 4 already"),
+        (config_with("    arm: a"), "4:10: arm is a list"),
+        (config_with("    vip: 192.0.2.300"), "4:10: vip \"192.0.2.300\" is not an address such as"),
+        (config_with("    vip: 0.0.0.0"), "vip 0.0.0.0 is not the address"),
+        (config_with("listen: 9870"), "4:9: listen \"9870\" is not an address with a port"),
+        (config_with("listen: []"), "4:9: listen is text"),
     ] {
-        let found = problems(&text).join("\n");
-        assert!(found.contains(expected), "{text:.80}\n{found}");
+        let errors = error_lines(&text).join("\n");
+        assert!(errors.contains(expected), "{text:.80}\n{errors}");
     }
-    assert_eq!(read_text(many(500)).unwrap().clusters.len(), 500);
+    assert_eq!(load_text(many_clusters(500)).unwrap().clusters.len(), 500);
 }
 
 #[test]
-fn one_machine_is_in_one_cluster_however_its_address_is_written() {
-    let two = |a: &str, b: &str| {
+fn rejects_duplicate_machine_in_any_address_notation() {
+    let two_cluster_errors = |a: &str, b: &str| {
         let cluster = |name: &str, lines: &str| format!("  - name: {name}\n    {lines}\n");
-        problems(format!("clusters:\n{}{}", cluster("a", a), cluster("b", b)))
+        error_lines(format!("clusters:\n{}{}", cluster("a", a), cluster("b", b)))
     };
     let node = |address: &str| format!("nodes: [{{ name: n, address: \"{address}\" }}]");
-    let own = node("192.0.2.1");
+    let first_node = node("192.0.2.1");
     for (a, b, expected) in [
         (
-            &own,
+            &first_node,
             node("::ffff:192.0.2.1"),
             "5:33: node address 192.0.2.1 belongs to another cluster, on line 3, already: it is a's node n",
         ),
-        (&own, node("192.0.2.1") + "\n    ports: { apiserver: 7443 }", "belongs to another cluster, on line 3"),
+        (&first_node, node("192.0.2.1") + "\n    ports: { apiserver: 7443 }", "belongs to another cluster, on line 3"),
         (
             &(node("192.0.2.3") + "\n    vip: 192.0.2.1"),
             node("192.0.2.2") + "\n    vip: \"[::ffff:c000:201]:6443\"",
             "7:10: vip 192.0.2.1 belongs to another cluster, on line 4, already: it is a's vip",
         ),
     ] {
-        let found = two(a, &b);
-        assert!(found.len() == 1 && found[0].contains(expected), "{a}\n{b}\n{found:?}");
+        let errors = two_cluster_errors(a, &b);
+        assert!(errors.len() == 1 && errors[0].contains(expected), "{a}\n{b}\n{errors:?}");
     }
-    let one = |lines: &str| problems(format!("clusters:\n  - name: a\n{lines}"));
+    let one_cluster_errors = |lines: &str| error_lines(format!("clusters:\n  - name: a\n{lines}"));
     let nodes = |a: &str, b: &str| {
         format!("    nodes:\n      - {{ name: n, address: \"{a}\" }}\n      - {{ name: m, address: \"{b}\" }}\n")
     };
-    assert_eq!(one(&nodes("192.0.2.1", "::ffff:192.0.2.1")), ["5:29: node address 192.0.2.1 stands on line 4 already"]);
     assert_eq!(
-        one(&nodes("192.0.2.1", "::192.0.2.2")),
+        one_cluster_errors(&nodes("192.0.2.1", "::ffff:192.0.2.1")),
+        ["5:29: node address 192.0.2.1 stands on line 4 already"]
+    );
+    assert_eq!(
+        one_cluster_errors(&nodes("192.0.2.1", "::192.0.2.2")),
         ["5:29: node address ::c000:202 is not the address of one machine"]
     );
     let vip = "    vip: 192.0.2.1\n".to_owned() + &nodes("::ffff:192.0.2.1", "192.0.2.2");
-    assert!(one(&vip)[0].contains("192.0.2.1 is the vip's own"));
-    let canary = with("canaries: [\"[::ffff:192.0.2.1]:53\"]");
-    assert!(problems(canary)[0].contains("canary 192.0.2.1:53 is part of a cluster"));
+    assert!(one_cluster_errors(&vip)[0].contains("192.0.2.1 is the vip's own"));
+    let network_check = config_with("canaries: [\"[::ffff:192.0.2.1]:53\"]");
+    assert!(error_lines(network_check)[0].contains("canary 192.0.2.1:53 is part of a cluster"));
 }
 
 #[test]
-fn a_lifeline_cannot_lead_to_itself() {
-    let line = |listen: &str| {
+fn api_fallback_cannot_forward_to_itself() {
+    let fallback_yaml = |listen: &str| {
         format!("    kubernetes: {{ ca: a, certificate: b, key: c }}\n    lifeline: {{ listen: \"{listen}\" }}\n")
     };
     let node = "    ports: { apiserver: 16443 }\n";
     for listen in ["192.0.2.1:16443", "[::ffff:192.0.2.1]:16443"] {
-        let found = problems(with(&(line(listen) + node)));
+        let errors = error_lines(config_with(&(fallback_yaml(listen) + node)));
         let expected =
             "5:25: lifeline 192.0.2.1:16443 would lead to itself: lab's node cp1, on line 3, has this address and port";
-        assert!(found.len() == 1 && found[0].starts_with(expected), "{found:?}");
+        assert!(errors.len() == 1 && errors[0].starts_with(expected), "{errors:?}");
     }
-    let found = problems(with(&(line("127.0.0.1:6443") + "    vip: \"::ffff:127.0.0.1\"")));
-    assert!(found.len() == 1 && found[0].contains("would lead to itself: lab's vip"), "{found:?}");
-    let other = "  - { name: b, nodes: [{ name: n, address: 127.0.0.2 }], ports: { apiserver: 16443 } }\n";
-    let found = problems(with(&(line("127.0.0.2:16443") + other)));
-    assert!(found.len() == 1 && found[0].contains("would lead to itself: b's node n"), "{found:?}");
-    let found = problems(with(&(line("[::ffff:127.0.0.1]:9870"))));
-    assert!(found.len() == 1 && found[0].contains("is where defib itself listens"), "{found:?}");
-    assert!(read_text(with(&(line("192.0.2.1:16444") + node))).is_ok(), "another port is another program");
+    let errors = error_lines(config_with(&(fallback_yaml("127.0.0.1:6443") + "    vip: \"::ffff:127.0.0.1\"")));
+    assert!(errors.len() == 1 && errors[0].contains("would lead to itself: lab's vip"), "{errors:?}");
+    let second_cluster = "  - { name: b, nodes: [{ name: n, address: 127.0.0.2 }], ports: { apiserver: 16443 } }\n";
+    let errors = error_lines(config_with(&(fallback_yaml("127.0.0.2:16443") + second_cluster)));
+    assert!(errors.len() == 1 && errors[0].contains("would lead to itself: b's node n"), "{errors:?}");
+    let errors = error_lines(config_with(&(fallback_yaml("[::ffff:127.0.0.1]:9870"))));
+    assert!(errors.len() == 1 && errors[0].contains("is where defib itself listens"), "{errors:?}");
+    assert!(
+        load_text(config_with(&(fallback_yaml("192.0.2.1:16444") + node))).is_ok(),
+        "another port is another program"
+    );
 }
 
 #[test]
-fn a_file_that_is_no_text_or_too_large_or_absent_is_said_so() {
-    assert_eq!(problems(b"mode: act\nlisten: \xff"), ["2:9: this is not UTF-8 text"]);
-    assert_eq!(problems(vec![b' '; 1024 * 1024 + 1]), ["0:0: is larger than 1024 KiB"]);
-    let shown = read(Path::new("/nowhere/defib.yaml")).unwrap_err().to_string();
-    assert!(shown.starts_with("/nowhere/defib.yaml: cannot be read: "), "{shown}");
+fn reports_binary_oversized_or_missing_file() {
+    assert_eq!(error_lines(b"mode: act\nlisten: \xff"), ["2:9: this is not UTF-8 text"]);
+    assert_eq!(error_lines(vec![b' '; 1024 * 1024 + 1]), ["0:0: is larger than 1024 KiB"]);
+    let rendered = load_config(Path::new("/nowhere/defib.yaml")).unwrap_err().to_string();
+    assert!(rendered.starts_with("/nowhere/defib.yaml: cannot be read: "), "{rendered}");
 }
 
 #[test]
-fn very_many_problems_are_counted() {
+fn excess_errors_are_only_counted() {
     let text: String = (0..20_000).map(|number| format!("key{number}: 1\n")).collect();
-    let found = problems(text);
-    assert_eq!(found.len(), 51);
-    assert_eq!(found[50], "0:0: 19951 further problems are not shown");
+    let errors = error_lines(text);
+    assert_eq!(errors.len(), 51);
+    assert_eq!(errors[50], "0:0: 19951 further problems are not shown");
 }
 
 #[test]
-fn a_schedule_of_snapshots_is_read_and_every_mistake_in_one_found() {
+fn parses_and_validates_snapshot_schedule() {
     let etcd = "    etcd: { ca: a, certificate: b, key: c }\n";
-    let text = with(&format!("{etcd}    snapshots: {{ every: 6h, folder: kept }}"));
-    let config = read_text(text).unwrap();
+    let text = config_with(&format!("{etcd}    snapshots: {{ every: 6h, folder: kept }}"));
+    let config = load_text(text).unwrap();
     let schedule = config.clusters[0].snapshots.as_ref().unwrap();
-    assert_eq!((schedule.every.as_secs(), schedule.keep), (21_600, 14));
-    assert!(schedule.folder.is_absolute() && schedule.folder.ends_with("kept"));
+    assert_eq!((schedule.interval.as_secs(), schedule.keep), (21_600, 14));
+    assert!(schedule.dir.is_absolute() && schedule.dir.ends_with("kept"));
     for (lines, expected) in [
         ("    snapshots: { every: 6h, folder: kept }", "snapshots need the key \"etcd\" beside them"),
         ("    snapshots: { every: often, folder: kept }", "every \"often\" is not a duration"),
@@ -352,8 +361,8 @@ fn a_schedule_of_snapshots_is_read_and_every_mistake_in_one_found() {
         ("    snapshots: { keep: 1 }", "lacks the key \"folder\""),
         ("    snapshots: { evry: 1h }", "did you mean \"every\""),
     ] {
-        let found = problems(with(lines)).join("\n");
-        assert!(found.contains(expected), "{expected}\n{found}");
+        let errors = error_lines(config_with(lines)).join("\n");
+        assert!(errors.contains(expected), "{expected}\n{errors}");
     }
 }
 
@@ -361,11 +370,11 @@ fn a_schedule_of_snapshots_is_read_and_every_mistake_in_one_found() {
 fn thresholds_of_the_file_and_of_a_cluster_are_read() {
     let lines = "    thresholds:\n      etcd-slow-disk: { fsync-from: 50ms }\n      host-busy: { opens-after: 2m }\nthresholds:\n  \
                  host-busy: { raised-above-percent: 90.5, clear-below-percent: 85 }\n  etcd-slow-disk: { fsync-from: 1s }";
-    let config = read_text(with(lines)).unwrap();
-    let all: Vec<_> = config.clusters[0].thresholds.iter().collect();
+    let config = load_text(config_with(lines)).unwrap();
+    let overrides: Vec<_> = config.clusters[0].thresholds.iter().collect();
     let busy = defib_engine::diagnosis::find_rule("host-busy").unwrap();
     assert_eq!(
-        all,
+        overrides,
         [
             ("etcd-slow-disk", "fsync-from", 0.05),
             ("host-busy", "clear-below-percent", 85.0),
@@ -377,26 +386,27 @@ fn thresholds_of_the_file_and_of_a_cluster_are_read() {
 }
 
 #[test]
-fn how_often_machines_may_be_taken_down_is_read() {
-    let of = |lines: &str| read_text(with(lines)).unwrap().disruptive;
+fn parses_disruptive_limits() {
+    let parse = |lines: &str| load_text(config_with(lines)).unwrap().disruptive_limits;
     let limit = |count, hours: u64| RateLimit { count, window: std::time::Duration::from_secs(hours * 3_600) };
-    assert_eq!(of(""), DisruptionLimits { per_node: limit(3, 24), per_fleet: limit(6, 1) });
+    assert_eq!(parse(""), DisruptionLimits { per_node: limit(3, 24), per_fleet: limit(6, 1) });
     assert_eq!(
-        of("disruptive: { per-fleet: 2 per 12h }"),
+        parse("disruptive: { per-fleet: 2 per 12h }"),
         DisruptionLimits { per_node: limit(3, 24), per_fleet: limit(2, 12) }
     );
-    let found = problems(with("disruptive: { per-node: 0 per 1h, per-fleet: many, per-host: 1 per 1h }")).join("\n");
+    let errors =
+        error_lines(config_with("disruptive: { per-node: 0 per 1h, per-fleet: many, per-host: 1 per 1h }")).join("\n");
     for expected in ["per-node 0 is not from 1", "per-fleet \"many\" is not a count per time", "no key \"per-host\""] {
-        assert!(found.contains(expected), "{expected}\n{found}");
+        assert!(errors.contains(expected), "{expected}\n{errors}");
     }
 }
 
 #[test]
-fn every_mistake_of_the_thresholds_is_found() {
+fn reports_all_threshold_errors() {
     let lines = "thresholds:\n  host-bussy: { opens-after: 1s }\n  host-busy: { raised-above-percent: 70, opens-after: 2h, limit: 3 }\n  \
                  etcd-starved: { heartbeats-late: 2.5 }\n  etcd-slow-disk: { fsync-from: 100, commit-from: 2h }\n  \
                  machine-flapping: { boots: 0 }\n  apiserver-slow: fast\n  host-starved: { raised-from-percent: NaN }";
-    let found = problems(with(lines)).join("\n");
+    let errors = error_lines(config_with(lines)).join("\n");
     for expected in [
         "thresholds has no key \"host-bussy\"; did you mean \"host-busy\"",
         "host-busy: clear-below-percent must be at most as high as raised-above-percent",
@@ -409,7 +419,7 @@ fn every_mistake_of_the_thresholds_is_found() {
         "a finding is a map of",
         "host-starved: raised-from-percent \"NaN\" is not a number",
     ] {
-        assert!(found.contains(expected), "{expected}\n{found}");
+        assert!(errors.contains(expected), "{expected}\n{errors}");
     }
 }
 
@@ -417,10 +427,10 @@ fn every_mistake_of_the_thresholds_is_found() {
 fn maintenance_windows_are_read() {
     let lines = "    maintenance:\n      - { days: [sat, sun], from: 02:00, to: 04:30, offset: '+01:00', hold: everything }\n      \
                  - { days: [mon], from: 22:00, to: 01:00, hold: disruptive }\n      - { days: [tue], from: 00:00, to: 24:00, hold: disruptive }";
-    let config = read_text(with(lines)).unwrap();
+    let config = load_text(config_with(lines)).unwrap();
     let windows = &config.clusters[0].maintenance;
-    let words: Vec<_> = windows.iter().map(|window| window.description.as_str()).collect();
-    assert_eq!(words, ["sat, sun 02:00 to 04:30 +01:00", "mon 22:00 to 01:00 UTC", "tue 00:00 to 24:00 UTC"]);
+    let descriptions: Vec<_> = windows.iter().map(|window| window.description.as_str()).collect();
+    assert_eq!(descriptions, ["sat, sun 02:00 to 04:30 +01:00", "mon 22:00 to 01:00 UTC", "tue 00:00 to 24:00 UTC"]);
     let lengths: Vec<_> = windows.iter().map(|window| window.length.as_secs() / 60).collect();
     assert_eq!(lengths, [150, 180, 1_440]);
     assert_eq!((windows[0].offset_minutes, windows[1].offset_minutes), (60, 0));
@@ -428,10 +438,10 @@ fn maintenance_windows_are_read() {
 }
 
 #[test]
-fn every_mistake_of_a_maintenance_window_is_found() {
+fn reports_all_maintenance_window_errors() {
     let lines = "    maintenance:\n      - { days: [sat, sat, someday], from: 24:00, to: 2:00, offset: +15:00, hold: nothing }\n      \
                  - { days: [], from: 01:00, to: 01:00, hold: disruptive }\n      - { days: mon, from: 01:60, till: 1 }";
-    let found = problems(with(lines)).join("\n");
+    let errors = error_lines(config_with(lines)).join("\n");
     for expected in [
         "day sat stands on line",
         "day \"someday\" is not one of mon",
@@ -446,97 +456,103 @@ fn every_mistake_of_a_maintenance_window_is_found() {
         "a maintenance window has no key \"till\"",
         "lacks the key \"hold\"",
     ] {
-        assert!(found.contains(expected), "{expected}\n{found}");
+        assert!(errors.contains(expected), "{expected}\n{errors}");
     }
 }
 
 proptest! {
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
-        drop(read_text(bytes).map_err(|problems| problems.to_string()));
+    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+        drop(load_text(bytes).map_err(|problems| problems.to_string()));
     }
 
     #[test]
-    fn any_yaml_like_text_is_read_or_refused(text in "([a-c:{},\\[\\]\"'#&*!|>?~ \t\n\r-]|é|\u{2028}|\u{feff}){0,120}") {
-        drop(read_text(text).map_err(|problems| problems.to_string()));
+    fn yaml_like_text_never_panics(text in "([a-c:{},\\[\\]\"'#&*!|>?~ \t\n\r-]|é|\u{2028}|\u{feff}){0,120}") {
+        drop(load_text(text).map_err(|problems| problems.to_string()));
     }
 
     #[test]
-    fn a_mutated_file_is_read_or_refused(
-        at in 0..WHOLE.len(),
-        cut in 0_usize..40,
-        put in prop::collection::vec(any::<u8>(), 0..8),
+    fn mutated_file_never_panics(
+        offset in 0..FULL_CONFIG.len(),
+        removed in 0_usize..40,
+        inserted in prop::collection::vec(any::<u8>(), 0..8),
     ) {
-        let mut bytes = WHOLE.as_bytes().to_vec();
-        let end = (at + cut).min(bytes.len());
-        bytes.splice(at..end, put);
-        drop(read_text(bytes).map_err(|problems| problems.to_string()));
+        let mut bytes = FULL_CONFIG.as_bytes().to_vec();
+        let end = (offset + removed).min(bytes.len());
+        bytes.splice(offset..end, inserted);
+        drop(load_text(bytes).map_err(|problems| problems.to_string()));
     }
 }
 
 #[test]
-fn a_lifeline_is_read() {
-    let text =
-        |lines: &str| with(&format!("    kubernetes: {{ ca: a, certificate: b, key: c }}\n    lifeline: {lines}"));
-    let config = read_text(text("{ listen: 192.0.2.200:16443, connections: 3 }")).unwrap();
-    let lifeline = config.clusters[0].lifeline.clone().unwrap();
-    assert_eq!(lifeline.listen.unwrap().to_string(), "192.0.2.200:16443");
-    assert_eq!((lifeline.connections, lifeline.kubeconfig), (3, None));
-    let config = read_text(text("{ kubeconfig: { file: out, from: /etc/admin, context: x, tls-server-name: k8s } }"));
-    let lifeline = config.unwrap().clusters[0].lifeline.clone().unwrap();
-    let kubeconfig = lifeline.kubeconfig.unwrap();
-    assert_eq!((lifeline.listen, lifeline.connections), (None, 256));
-    assert_eq!(kubeconfig.from.as_deref(), Some(Path::new("/etc/admin")));
+fn parses_api_fallback() {
+    let text = |lines: &str| {
+        config_with(&format!("    kubernetes: {{ ca: a, certificate: b, key: c }}\n    lifeline: {lines}"))
+    };
+    let config = load_text(text("{ listen: 192.0.2.200:16443, connections: 3 }")).unwrap();
+    let fallback = config.clusters[0].api_fallback.clone().unwrap();
+    assert_eq!(fallback.listen.unwrap().to_string(), "192.0.2.200:16443");
+    assert_eq!((fallback.max_connections, fallback.kubeconfig), (3, None));
+    let config = load_text(text("{ kubeconfig: { file: out, from: /etc/admin, context: x, tls-server-name: k8s } }"));
+    let fallback = config.unwrap().clusters[0].api_fallback.clone().unwrap();
+    let kubeconfig = fallback.kubeconfig.unwrap();
+    assert_eq!((fallback.listen, fallback.max_connections), (None, 256));
+    assert_eq!(kubeconfig.source.as_deref(), Some(Path::new("/etc/admin")));
     assert_eq!((kubeconfig.context.as_deref(), kubeconfig.server_name.as_deref()), (Some("x"), Some("k8s")));
 }
 
 #[test]
-fn what_a_lifeline_cannot_be() {
-    let found = |lines: &str| {
+fn rejects_invalid_api_fallback() {
+    let errors_for = |lines: &str| {
         let text = format!("    kubernetes: {{ ca: a, certificate: b, key: c }}\n    lifeline: {lines}");
-        problems(with(&text)).join("; ")
+        error_lines(config_with(&text)).join("; ")
     };
-    assert!(found("{}").contains("has the key \"listen\", \"kubeconfig\", or both"));
-    assert!(found("{ listen: 0.0.0.0:1 }").contains("not one address of this machine; write out the one"));
-    assert!(found("{ listen: \"127.0.0.1:0\" }").contains("has port 0"));
-    assert!(found("{ listen: 16443 }").contains("is not an address with a port, such as 127.0.0.1:16443"));
-    assert!(found("{ listen: \"127.0.0.1:9870\" }").contains("is where defib itself listens"));
-    assert!(found("{ listen: \"127.0.0.1:1\", connections: 0 }").contains("is not a number from 1 to 8192"));
-    assert!(found("{ kubeconfig: { file: a, from: a } }").contains("not written over the one that it is made from"));
-    assert!(found("{ kubeconfig: { file: a, context: b } }").contains("that the key \"from\" names"));
+    assert!(errors_for("{}").contains("has the key \"listen\", \"kubeconfig\", or both"));
+    assert!(errors_for("{ listen: 0.0.0.0:1 }").contains("not one address of this machine; write out the one"));
+    assert!(errors_for("{ listen: \"127.0.0.1:0\" }").contains("has port 0"));
+    assert!(errors_for("{ listen: 16443 }").contains("is not an address with a port, such as 127.0.0.1:16443"));
+    assert!(errors_for("{ listen: \"127.0.0.1:9870\" }").contains("is where defib itself listens"));
+    assert!(errors_for("{ listen: \"127.0.0.1:1\", connections: 0 }").contains("is not a number from 1 to 8192"));
     assert!(
-        problems(with("    lifeline: { listen: \"127.0.0.1:1\" }")).join(";").contains("needs the key \"kubernetes\"")
+        errors_for("{ kubeconfig: { file: a, from: a } }").contains("not written over the one that it is made from")
     );
-    let one = "lifeline: { listen: \"127.0.0.1:1\", kubeconfig: { file: a } }\n    kubernetes: { ca: a, certificate: b, key: c }";
-    let two = format!(
-        "{}  - name: two\n    nodes: [{{ name: n, address: 192.0.2.9 }}]\n    {one}\n",
-        with(&format!("    {one}"))
+    assert!(errors_for("{ kubeconfig: { file: a, context: b } }").contains("that the key \"from\" names"));
+    assert!(
+        error_lines(config_with("    lifeline: { listen: \"127.0.0.1:1\" }"))
+            .join(";")
+            .contains("needs the key \"kubernetes\"")
     );
-    let both = problems(two).join("; ");
+    let fallback_yaml = "lifeline: { listen: \"127.0.0.1:1\", kubeconfig: { file: a } }\n    kubernetes: { ca: a, certificate: b, key: c }";
+    let two_clusters = format!(
+        "{}  - name: two\n    nodes: [{{ name: n, address: 192.0.2.9 }}]\n    {fallback_yaml}\n",
+        config_with(&format!("    {fallback_yaml}"))
+    );
+    let both = error_lines(two_clusters).join("; ");
     assert!(both.contains("lifeline 127.0.0.1:1 stands on line") && both.contains("kubeconfig /"), "{both}");
 }
 
 #[test]
-fn who_is_told_is_read() {
+fn parses_notification_receivers() {
     let receivers = "notify:\n  - { name: phone, to: ntfy, url-file: ntfy-url, quiet: { from: 22:00, to: 07:00 } }\n  \
                      - { name: alive, to: heartbeat, url-file: /run/heartbeat, token-file: token }\n";
-    let config = read_text(with("") + receivers).unwrap();
-    let [phone, alive] = config.notify.as_slice() else { unreachable!("{:?}", config.notify) };
-    assert_eq!((phone.kind, alive.kind), (Kind::Ntfy, Kind::Heartbeat));
-    assert!(phone.url.as_ref().is_some_and(|url| url.ends_with("ntfy-url") && url.is_absolute()), "{phone:?}");
-    assert_eq!(alive.url.as_deref(), Some(Path::new("/run/heartbeat")));
-    let quiet =
-        |hour: i64| phone.quiet.as_ref().unwrap().remaining(defib_engine::time::UnixMs(hour * 3_600_000)).is_some();
+    let config = load_text(config_with("") + receivers).unwrap();
+    let [phone, alive] = config.receivers.as_slice() else { unreachable!("{:?}", config.receivers) };
+    assert_eq!((phone.kind, alive.kind), (ReceiverKind::Ntfy, ReceiverKind::Heartbeat));
+    assert!(phone.url_file.as_ref().is_some_and(|url| url.ends_with("ntfy-url") && url.is_absolute()), "{phone:?}");
+    assert_eq!(alive.url_file.as_deref(), Some(Path::new("/run/heartbeat")));
+    let quiet = |hour: i64| {
+        phone.quiet_hours.as_ref().unwrap().remaining(defib_engine::time::UnixMs(hour * 3_600_000)).is_some()
+    };
     assert_eq!([21, 22, 30, 31].map(quiet), [false, true, true, false]);
 }
 
 #[test]
-fn every_mistake_about_who_is_told_is_found_and_no_address_is_shown() {
+fn reports_all_receiver_errors_without_printing_urls() {
     let receivers = "notify:\n  - { name: phone, to: ntfi }\n  - { name: bot, to: heartbeat, url-file: a, quiet: { from: 1 } }\n  \
                      - { name: bot, to: ntfy, url-file: a, secret-file: b }\n  \
                      - { name: team, to: webhook, url-file: \"https://hooks.example/T0/secret\" }\n";
-    let YamlErrors(problems) = read_text(with("") + receivers).unwrap_err();
-    let said: Vec<&str> = problems.iter().map(|problem| problem.message.as_str()).collect();
+    let YamlErrors(problems) = load_text(config_with("") + receivers).unwrap_err();
+    let messages: Vec<&str> = problems.iter().map(|problem| problem.message.as_str()).collect();
     for part in [
         "to \"ntfi\"",
         "lacks the key \"url-file\"",
@@ -545,17 +561,18 @@ fn every_mistake_about_who_is_told_is_found_and_no_address_is_shown() {
         "receiver bot stands on line",
         "url-file is the path of a file that holds the address",
     ] {
-        assert!(said.iter().any(|text| text.contains(part)), "{part}: {said:#?}");
+        assert!(messages.iter().any(|text| text.contains(part)), "{part}: {messages:#?}");
     }
     assert!(!YamlErrors(problems).to_string().contains("hooks.example"));
 }
 
 #[test]
 fn each_kind_of_receiver_takes_its_own_keys() {
-    let one = |keys: &str| read_text(with("") + &format!("names: [ops.example]\nnotify: [{{ name: a, {keys} }}]\n"));
-    let mail = one("to: command, command: [bin/mail, -s, a b], input: mail").unwrap().notify.remove(0);
+    let load_receiver =
+        |keys: &str| load_text(config_with("") + &format!("names: [ops.example]\nnotify: [{{ name: a, {keys} }}]\n"));
+    let mail = load_receiver("to: command, command: [bin/mail, -s, a b], input: mail").unwrap().receivers.remove(0);
     assert!(mail.command[0].ends_with("/bin/mail") && mail.command[1..] == ["-s", "a b"], "{mail:?}");
-    assert_eq!((mail.input, mail.proxy.as_deref()), (Input::Mail, Some("ops.example")));
+    assert_eq!((mail.input, mail.proxy_host.as_deref()), (CommandInputFormat::Mail, Some("ops.example")));
     for (keys, part) in [
         ("to: command", "lacks the key \"command\""),
         ("to: command, command: []", "command is a program and its arguments"),
@@ -569,22 +586,22 @@ fn each_kind_of_receiver_takes_its_own_keys() {
         ("to: ntfy, url-file: a, seen-url-file: a", "a second topic"),
         ("to: ntfy, url-file: a, people: [Kim]", "people needs seen-url-file"),
     ] {
-        let said = one(keys).unwrap_err().to_string();
-        assert!(said.contains(part), "{keys}: {said}");
+        let message = load_receiver(keys).unwrap_err().to_string();
+        assert!(message.contains(part), "{keys}: {message}");
     }
 }
 
 #[test]
-fn the_metrics_are_served_where_it_is_said_and_every_mistake_has_its_place() {
-    let text = |value: &str| with("") + &format!("metrics-listen: {value}\n");
-    let read = |value: &str| read_text(text(value)).unwrap().metrics_listen.unwrap();
-    assert_eq!(read("0.0.0.0:9871").address.to_string(), "0.0.0.0:9871");
-    let whole = read("{ address: \"[2001:db8::9]:9871\", certificate: a.crt, key: a.key, token-file: /run/token }");
-    let (certificate, key) = whole.pair.unwrap();
+fn parses_and_validates_metrics_listener() {
+    let text = |value: &str| config_with("") + &format!("metrics-listen: {value}\n");
+    let parse = |value: &str| load_text(text(value)).unwrap().metrics_listen.unwrap();
+    assert_eq!(parse("0.0.0.0:9871").address.to_string(), "0.0.0.0:9871");
+    let full = parse("{ address: \"[2001:db8::9]:9871\", certificate: a.crt, key: a.key, token-file: /run/token }");
+    let (certificate, key) = full.tls_files.unwrap();
     assert!(certificate.ends_with("a.crt") && key.ends_with("a.key") && certificate.is_absolute());
-    assert_eq!(whole.token.as_deref(), Some(Path::new("/run/token")));
-    assert!(read_text(with("")).unwrap().metrics_listen.is_none());
-    for (value, said) in [
+    assert_eq!(full.token_file.as_deref(), Some(Path::new("/run/token")));
+    assert!(load_text(config_with("")).unwrap().metrics_listen.is_none());
+    for (value, message) in [
         ("9871", "metrics-listen \"9871\" is not an address with a port, such as 192.0.2.10:9871"),
         ("192.0.2.10:0", "metrics-listen 192.0.2.10:0 has port 0: write a port from 1 to 65535"),
         ("224.0.0.1:9871", "metrics-listen 224.0.0.1:9871 is the address of a group: write one of this host"),
@@ -597,10 +614,10 @@ fn the_metrics_are_served_where_it_is_said_and_every_mistake_has_its_place() {
             "metrics-listen has no key \"token_file\"; did you mean \"token-file\"",
         ),
     ] {
-        let found = problems(text(value));
-        assert!(found.len() == 1 && found[0].ends_with(said), "{value}: {found:?}");
+        let errors = error_lines(text(value));
+        assert!(errors.len() == 1 && errors[0].ends_with(message), "{value}: {errors:?}");
     }
-    let lifeline = "    kubernetes: { ca: a, certificate: b, key: c }\n    lifeline: { listen: \"127.0.0.1:9871\" }";
-    let found = problems(with(lifeline) + "metrics-listen: 0.0.0.0:9871\n");
-    assert!(found.len() == 1 && found[0].contains("is where defib itself listens"), "{found:?}");
+    let fallback = "    kubernetes: { ca: a, certificate: b, key: c }\n    lifeline: { listen: \"127.0.0.1:9871\" }";
+    let errors = error_lines(config_with(fallback) + "metrics-listen: 0.0.0.0:9871\n");
+    assert!(errors.len() == 1 && errors[0].contains("is where defib itself listens"), "{errors:?}");
 }

@@ -7,7 +7,7 @@ use std::num::NonZeroU16;
 use defib_base::yaml::{YamlMap, YamlReader};
 use defib_engine::settings::VipProvider;
 
-use super::fields::socket;
+use super::fields::parse_socket_addr;
 
 pub(super) const PROVIDERS: [(&str, VipProvider); 4] = [
     ("talos", VipProvider::Talos),
@@ -18,12 +18,11 @@ pub(super) const PROVIDERS: [(&str, VipProvider); 4] = [
 
 /// The control plane endpoint: a floating address, a load balancer or a DNS name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Vip {
-    /// Where it is.
+pub struct VipConfig {
     pub address: VipAddress,
-    /// The configuration names no port.
+    /// Whether the configuration omits the port.
     pub has_default_port: bool,
-    /// What provides it; `None`: defib detects that.
+    /// What provides the endpoint; `None` to detect it.
     pub provider: Option<VipProvider>,
 }
 
@@ -36,10 +35,10 @@ pub enum VipAddress {
     Name(String, u16),
 }
 
-impl Vip {
+impl VipConfig {
     /// The IP address with the port; `None` for a DNS name.
     #[must_use]
-    pub fn socket(&self) -> Option<SocketAddr> {
+    pub fn socket_addr(&self) -> Option<SocketAddr> {
         match self.address {
             VipAddress::Socket(address) => Some(address),
             VipAddress::Name(..) => None,
@@ -49,7 +48,7 @@ impl Vip {
     /// The IP address; `None` for a DNS name.
     #[must_use]
     pub fn ip(&self) -> Option<IpAddr> {
-        self.socket().map(|address| address.ip())
+        self.socket_addr().map(|address| address.ip())
     }
 
     /// The IP address or the name, as a certificate must have it.
@@ -61,7 +60,6 @@ impl Vip {
         }
     }
 
-    /// The port.
     #[must_use]
     pub fn port(&self) -> u16 {
         match self.address {
@@ -71,13 +69,13 @@ impl Vip {
     }
 }
 
-impl From<SocketAddr> for Vip {
-    fn from(address: SocketAddr) -> Vip {
-        Vip { address: VipAddress::Socket(address), has_default_port: false, provider: None }
+impl From<SocketAddr> for VipConfig {
+    fn from(address: SocketAddr) -> VipConfig {
+        VipConfig { address: VipAddress::Socket(address), has_default_port: false, provider: None }
     }
 }
 
-impl fmt::Display for Vip {
+impl fmt::Display for VipConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.address {
             VipAddress::Socket(address) => address.fmt(f),
@@ -86,27 +84,31 @@ impl fmt::Display for Vip {
     }
 }
 
-/// Reads both keys of a cluster.
-pub(super) fn read(walk: &YamlReader<'_>, cluster: &YamlMap<'_>, default_port: u16) -> Option<Vip> {
+/// Parses both keys of a cluster.
+pub(super) fn parse_vip(walk: &YamlReader<'_>, cluster: &YamlMap<'_>, default_port: u16) -> Option<VipConfig> {
     let provider = cluster.get("vip-provider").and_then(|node| {
         if cluster.get("vip").is_none() {
             walk.error(node.position, "vip-provider needs the key \"vip\" in its cluster".to_owned());
         }
-        let find = |text: &str| PROVIDERS.into_iter().find(|(word, _)| *word == text).map(|(_, provider)| provider);
-        let words = PROVIDERS.iter().map(|(word, _)| *word);
-        walk.keyword(node.position, walk.text(node, "vip-provider")?, "vip-provider", find, words)
+        let find =
+            |text: &str| PROVIDERS.into_iter().find(|(keyword, _)| *keyword == text).map(|(_, provider)| provider);
+        let keywords = PROVIDERS.iter().map(|(keyword, _)| *keyword);
+        walk.keyword(node.position, walk.text(node, "vip-provider")?, "vip-provider", find, keywords)
     });
     let node = cluster.get("vip")?;
     let text = walk.text(node, "vip")?;
-    let (address, has_default_port) = match dns_name(text) {
+    let (address, has_default_port) = match parse_dns_name(text) {
         Some((name, port)) => (VipAddress::Name(name, port.unwrap_or(default_port)), port.is_none()),
-        None => (VipAddress::Socket(socket(walk, node, "vip", Some(default_port))?), text.parse::<IpAddr>().is_ok()),
+        None => (
+            VipAddress::Socket(parse_socket_addr(walk, node, "vip", Some(default_port))?),
+            text.parse::<IpAddr>().is_ok(),
+        ),
     };
-    Some(Vip { address, has_default_port, provider })
+    Some(VipConfig { address, has_default_port, provider })
 }
 
 /// Parses `NAME` or `NAME:PORT`. The last label begins with a letter, so a mistyped IP address is not a name.
-fn dns_name(text: &str) -> Option<(String, Option<u16>)> {
+fn parse_dns_name(text: &str) -> Option<(String, Option<u16>)> {
     let (name, port) = match text.split_once(':') {
         Some((name, port)) => (name, Some(port.parse::<NonZeroU16>().ok()?.get())),
         None => (text, None),
@@ -117,8 +119,9 @@ fn dns_name(text: &str) -> Option<(String, Option<u16>)> {
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
             && label.trim_matches('-') == label
     };
-    let ends_in_word = name.rsplit('.').next()?.starts_with(|first: char| first.is_ascii_alphabetic());
-    (name.len() <= 253 && ends_in_word && name.split('.').all(is_label)).then(|| (name.to_ascii_lowercase(), port))
+    let has_alphabetic_tld = name.rsplit('.').next()?.starts_with(|first: char| first.is_ascii_alphabetic());
+    (name.len() <= 253 && has_alphabetic_tld && name.split('.').all(is_label))
+        .then(|| (name.to_ascii_lowercase(), port))
 }
 
 #[cfg(test)]
@@ -126,11 +129,12 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::Draft;
+    use crate::ParsedConfig;
 
-    fn read(keys: &str) -> Result<Vip, String> {
+    fn parse_keys(keys: &str) -> Result<VipConfig, String> {
         let text = format!("clusters:\n  - {{ name: a, nodes: [{{ name: n, address: 192.0.2.1 }}], {keys} }}\n");
-        let config = Draft::new(Path::new("defib.yaml"), &text).end().map_err(|problems| problems.to_string())?;
+        let config =
+            ParsedConfig::new(Path::new("defib.yaml"), &text).finish().map_err(|problems| problems.to_string())?;
         Ok(config.clusters[0].vip.clone().unwrap())
     }
 
@@ -143,19 +147,19 @@ mod tests {
             ("API.example.org.", "api.example.org:6443", true),
             ("k8s:443", "k8s:443", false),
         ] {
-            let vip = read(&format!("vip: \"{written}\"")).unwrap();
+            let vip = parse_keys(&format!("vip: \"{written}\"")).unwrap();
             assert_eq!((vip.to_string().as_str(), vip.has_default_port), (endpoint, has_default_port));
         }
-        for wrong in ["192.0.2.300", "192.0.2", "192.0.2.1oo", "https://api.example.org", "a..org", "-a.org", "a:0"] {
-            assert!(read(&format!("vip: \"{wrong}\"")).unwrap_err().contains("defib.yaml:2:"), "{wrong}");
+        for invalid in ["192.0.2.300", "192.0.2", "192.0.2.1oo", "https://api.example.org", "a..org", "-a.org", "a:0"] {
+            assert!(parse_keys(&format!("vip: \"{invalid}\"")).unwrap_err().contains("defib.yaml:2:"), "{invalid}");
         }
     }
 
     #[test]
-    fn the_provider_is_a_known_word_and_needs_an_endpoint() {
-        let provider = read("vip: 192.0.2.100, vip-provider: load-balancer").unwrap().provider;
+    fn provider_must_be_known_and_requires_vip() {
+        let provider = parse_keys("vip: 192.0.2.100, vip-provider: load-balancer").unwrap().provider;
         assert_eq!(provider, Some(VipProvider::LoadBalancer));
-        assert!(read("vip: 192.0.2.100, vip-provider: kubevip").unwrap_err().contains("kube-vip"));
-        assert!(read("vip-provider: talos").unwrap_err().contains("needs the key \"vip\""));
+        assert!(parse_keys("vip: 192.0.2.100, vip-provider: kubevip").unwrap_err().contains("kube-vip"));
+        assert!(parse_keys("vip-provider: talos").unwrap_err().contains("needs the key \"vip\""));
     }
 }

@@ -66,7 +66,7 @@ fn play(
     playbooks: &[Playbook],
 ) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
     let mut settings = world::settings(3, mode, playbooks.to_vec());
-    let runs = |one: &&Playbook| !one.is_manual_only() && playbook::preferred(playbooks, one).is_none();
+    let runs = |one: &&Playbook| !one.is_manual_only() && playbook::superseded_by(playbooks, one).is_none();
     let armed = |name: &String| playbooks.iter().filter(runs).any(|one| one.name == *name);
     settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(armed));
     if story.on_hypervisor.is_some() {
@@ -232,7 +232,7 @@ fn agrees(story: &Story, mode: OperatingMode, playbooks: &[Playbook]) {
 
 #[test]
 fn status_report_page_and_messages_agree_in_every_second_of_every_rehearsal() {
-    let playbooks = playbook::load(playbook::SHIPPED, None).unwrap();
+    let playbooks = playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).unwrap();
     let observed = story::named("incident-a").map(|story| (story, OperatingMode::Observe));
     let plays: Vec<_> = story::all().into_iter().map(|story| (story, OperatingMode::Act)).chain(observed).collect();
     assert!(plays.len() > 40);

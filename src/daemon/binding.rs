@@ -18,7 +18,7 @@ use defib_engine::time::ClockReading;
 pub use self::host_names::as_the_daemon_sees;
 use super::Outside;
 use super::ports::Live;
-use crate::config::{Cluster, Config, Node};
+use crate::config::{ClusterConfig, Config, NodeConfig};
 use crate::driver::Driver;
 use crate::journal::heirs::{self, Heir, Heirs, Machine};
 use crate::journal::{Body, WriteBatch, records, restore};
@@ -97,8 +97,8 @@ impl Binding {
     }
 }
 
-fn machines(cluster: &Cluster) -> impl Iterator<Item = Machine> {
-    let machine = |node: &Node| Machine {
+fn machines(cluster: &ClusterConfig) -> impl Iterator<Item = Machine> {
+    let machine = |node: &NodeConfig| Machine {
         cluster: cluster.name.clone(),
         node: node.name.clone(),
         address: Some(SocketAddr::new(node.address, cluster.ports.apiserver).to_string()),

@@ -32,11 +32,11 @@ impl Kept {
     /// Opens the journal. If it cannot be used, the reason is kept instead. If another defib has it open, that is an
     /// error.
     pub(super) fn open(config: &Config, clock: Clock) -> Result<Kept, DaemonError> {
-        if Reader::open(&config.journal).is_ok_and(|reader| reader.is_model()) {
-            return Err(DaemonError::Model(config.journal.clone()));
+        if Reader::open(&config.journal_dir).is_ok_and(|reader| reader.is_model()) {
+            return Err(DaemonError::Model(config.journal_dir.clone()));
         }
-        let lived_until_ms = alive::lived_until(&config.journal);
-        match Journal::open(&config.journal, clock.now().wall) {
+        let lived_until_ms = alive::lived_until(&config.journal_dir);
+        match Journal::open(&config.journal_dir, clock.now().wall) {
             Ok(opened) => Ok(Kept::of(opened, config, clock, lived_until_ms)),
             Err(error @ JournalError::Held { .. }) => Err(error.into()),
             Err(error) => Ok(Kept::new(Err(error), (SavedState::default(), Vec::new()), config, clock)),

@@ -12,7 +12,7 @@ pub(super) use self::rename::move_folders;
 use super::DaemonError;
 use super::reload::Loaded;
 use super::thread::Thread;
-use crate::config::{Cluster, Config};
+use crate::config::{ClusterConfig, Config};
 use crate::hub::Hub;
 use crate::journal::Body;
 use crate::journal::heirs::Heirs;
@@ -26,12 +26,12 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub(super) fn start(mut loaded: watch::Receiver<Arc<Loaded>>, hub: &Arc<Hub>) -> Result<Option<Thread>, DaemonError> {
     let first = Arc::clone(&loaded.borrow());
     let Some(logs) = first.config.logs else { return Ok(None) };
-    let (folder, senders, hub) = (Folder::beside(&first.config.journal), Senders::default(), Arc::clone(hub));
+    let (folder, senders, hub) = (Folder::beside(&first.config.journal_dir), Senders::default(), Arc::clone(hub));
     tell(&senders, &first.config, &hub);
     let work = async move {
         let mut revision = 0;
         loop {
-            let keeper = Keeper::new(folder.clone(), logs.bytes_max);
+            let keeper = Keeper::new(folder.clone(), logs.max_bytes);
             let receives = tokio::spawn(Receiver::new(logs, folder.clone(), senders.clone(), hub.clock()).run());
             let renames = follow(&mut loaded, (&hub, &mut revision), &senders, keeper).await;
             receives.abort();
@@ -85,18 +85,18 @@ async fn follow(
 fn tell(senders: &Senders, config: &Config, hub: &Hub) {
     let nodes = config.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)));
     senders.configured(nodes.map(|(cluster, node)| (cluster.name.clone(), node.name.clone(), node.address)));
-    let workers = |cluster: &Cluster| {
+    let workers = |cluster: &ClusterConfig| {
         let name = cluster.name.clone();
         worker_addresses(&name).into_iter().map(move |(node, address)| (name.clone(), node, address))
     };
     senders.found(config.clusters.iter().flat_map(workers));
-    let holder = |cluster: &Cluster| {
+    let holder = |cluster: &ClusterConfig| {
         Some((cluster.name.clone(), hub.latest(&cluster.name).1?.vip_holder.clone()?, cluster.vip.as_ref()?.ip()?))
     };
     senders.vips(config.clusters.iter().filter_map(holder));
 }
 
-fn incidents(cluster: &Cluster, hub: &Hub) -> Vec<Incident> {
+fn incidents(cluster: &ClusterConfig, hub: &Hub) -> Vec<Incident> {
     let incident = |id: &String| Incident {
         cluster: cluster.name.clone(),
         id: id.clone(),

@@ -18,7 +18,7 @@ use super::{DaemonError, Outside, backup, own};
 use crate::awake_time;
 use crate::clients::Clients;
 use crate::clock::Clock;
-use crate::config::{Cluster, Config};
+use crate::config::{ClusterConfig, Config};
 use crate::execute::{Awaited, EVIDENCE, Executor};
 use crate::hub::Hub;
 use crate::hypervisor::Driver;
@@ -39,7 +39,7 @@ pub(super) struct Real {
 
 /// All probes. They must be started on the thread for the clusters.
 struct Probes {
-    clusters: BTreeMap<ClusterId, (Cluster, Looking)>,
+    clusters: BTreeMap<ClusterId, (ClusterConfig, Looking)>,
     canaries: Option<(Vec<SocketAddr>, Looking)>,
     /// The drivers of the hypervisors, by name. All clusters on a hypervisor share them.
     hypervisors: BTreeMap<String, Arc<dyn Driver>>,
@@ -67,12 +67,12 @@ impl Real {
     ) -> Result<Real, DaemonError> {
         let asking = Thread::start("clusters", async { match awake_time::run_heartbeat().await {} })
             .map_err(DaemonError::Ask)?;
-        let evidence = config.journal.join(EVIDENCE);
+        let evidence = config.journal_dir.join(EVIDENCE);
         let executor = Executor::new(Arc::new(Clients::new(&[])), clock, evidence, events.clone());
         {
             let _there = asking.enter();
             // The lateness of timers is measured on the thread that waits for the clusters' answers.
-            tokio::spawn(own::watch(config.journal.clone(), clock, events.clone()));
+            tokio::spawn(own::watch(config.journal_dir.clone(), clock, events.clone()));
         }
         let (clusters, hypervisors) = Default::default();
         let snapshots = snapshots.map(|hub| (hub, Arc::default()));
@@ -97,11 +97,12 @@ impl Real {
 
 impl Probes {
     fn end_changed(&mut self, config: &Config) {
-        let stays = |was: &Cluster| config.clusters.iter().any(|is| is.name == was.name && is.is_asked_as(was));
+        let stays =
+            |was: &ClusterConfig| config.clusters.iter().any(|is| is.name == was.name && is.has_same_probes(was));
         for (name, _) in self.clusters.extract_if(.., |_, (was, _)| !stays(was)) {
             self.hypervisors.values().for_each(|driver| driver.forget(&name));
         }
-        self.canaries.take_if(|(addresses, _)| *addresses != config.canaries);
+        self.canaries.take_if(|(addresses, _)| *addresses != config.network_checks);
         // A cluster's configuration includes its hypervisor, so a changed hypervisor has no cluster left.
         let in_use = || self.clusters.values().filter_map(|(cluster, _)| cluster.hypervisor.as_ref());
         self.hypervisors.retain(|name, _| in_use().any(|one| one.name == *name));
@@ -110,7 +111,7 @@ impl Probes {
     fn start_missing(&mut self, config: &Config) {
         let mut ahead = 0;
         if self.canaries.is_none() {
-            self.canaries = Some((config.canaries.clone(), self.start(&[], &config.canaries, &mut ahead)));
+            self.canaries = Some((config.network_checks.clone(), self.start(&[], &config.network_checks, &mut ahead)));
         }
         for cluster in &config.clusters {
             if !self.clusters.contains_key(&cluster.name) {
@@ -121,7 +122,7 @@ impl Probes {
     }
 
     /// `ahead` counts the probes that begin together.
-    fn start(&mut self, clusters: &[Cluster], canaries: &[SocketAddr], ahead: &mut usize) -> Looking {
+    fn start(&mut self, clusters: &[ClusterConfig], canaries: &[SocketAddr], ahead: &mut usize) -> Looking {
         let (wishes, wished) = mpsc::channel(WISHES_MAX);
         let clients = Arc::new(Clients::sharing(clusters, &mut self.hypervisors));
         let observer = Arc::new(Observer::through(Arc::clone(&clients), canaries, self.clock));
@@ -173,7 +174,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::config::Draft;
+    use crate::config::ParsedConfig;
 
     #[test]
     fn a_reload_restarts_only_the_probes_that_it_changes() {
@@ -187,7 +188,7 @@ mod tests {
         };
         let (one, two) = (cluster("a", 1, a), cluster("b", 2, b));
         let first = format!("canaries: [\"127.0.0.3:{canary}\"]\nclusters:\n{one}{two}");
-        let config = |text: &str| Draft::new(&folder.path().join("defib.yaml"), text).end().unwrap();
+        let config = |text: &str| ParsedConfig::new(&folder.path().join("defib.yaml"), text).finish().unwrap();
         for (from, to, kept) in [
             ("arm: []".to_owned(), "arm: [restart-kubelet]".to_owned(), [true, true, true]),
             (two, cluster("b", 2, other_b), [true, true, false]),

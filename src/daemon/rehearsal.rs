@@ -34,7 +34,7 @@ use super::shutdown::{Farewell, leave, next_word, signalled};
 use super::{DaemonError, Outside, own, turn};
 use crate::api::{self, Headline, Watched};
 use crate::clock::Clock;
-use crate::config::Receiver;
+use crate::config::ReceiverConfig;
 use crate::hub::Settled;
 use crate::journal::body::Start;
 use crate::journal::{Journal, NewRecord, machines};
@@ -74,7 +74,7 @@ pub struct Rehearsal {
     /// Continues after the story, in real time, until a signal ends it.
     pub keep: bool,
     /// The receivers of messages. The messages say that this is a rehearsal.
-    pub notify: Vec<Receiver>,
+    pub notify: Vec<ReceiverConfig>,
 }
 
 /// Events that the rehearsal reports while it runs.

@@ -22,8 +22,8 @@ use super::real::Real;
 use super::thread::Thread;
 use super::{DaemonError, settled};
 use crate::clock::Clock;
-use crate::config::changes::{changes, only_at_a_start};
-use crate::config::{Cluster, Config, Receiver};
+use crate::config::changes::{check_reloadable, list_changes};
+use crate::config::{ClusterConfig, Config, ReceiverConfig};
 use crate::driver::Driver;
 use crate::hub::{Hub, Reload};
 use crate::journal::{Body, Journal, body};
@@ -75,9 +75,9 @@ fn judged(old: &Loaded) -> Result<(Loaded, Vec<String>), Vec<String>> {
         )]);
     }
     let wrong = |problems: YamlErrors| problems.0.iter().map(ToString::to_string).collect::<Vec<_>>();
-    let read = compose::read(&old.config.file, |folder| playbook::load(playbook::SHIPPED, folder));
+    let read = compose::read(&old.config.file, |folder| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, folder));
     let (config, playbooks) = read.map_err(wrong)?;
-    only_at_a_start(&old.config, &config).map_err(wrong)?;
+    check_reloadable(&old.config, &config).map_err(wrong)?;
     // A file that is already unusable today is no reason to refuse: a restart would run without it, too.
     let known = faults::of(&old.config);
     let is_new = |fault: &faults::Fault| !fault.is_warning && !known.iter().any(|one| one.is(fault));
@@ -85,7 +85,7 @@ fn judged(old: &Loaded) -> Result<(Loaded, Vec<String>), Vec<String>> {
     if !worse.is_empty() {
         return Err(worse);
     }
-    let mut told = changes(&old.config, &config);
+    let mut told = list_changes(&old.config, &config);
     let text = |all: &[Playbook], name: &str| all.iter().find(|one| one.name == name).map(|one| one.source.clone());
     let names: BTreeSet<&str> = old.playbooks.iter().chain(&playbooks).map(|one| one.name.as_str()).collect();
     told.extend(names.into_iter().filter_map(|name| match (text(&old.playbooks, name), text(&playbooks, name)) {
@@ -122,7 +122,7 @@ impl Running {
             tokio::spawn(keys::watch(listen));
         }
         telling.prepare(&loaded.config).map_err(DaemonError::Notify)?;
-        telling.receivers.send_replace(loaded.config.notify.clone());
+        telling.receivers.send_replace(loaded.config.receivers.clone());
         Ok(Running { current: watch::Sender::new(Arc::new(loaded)), began, without_journal, telling })
     }
 
@@ -187,7 +187,8 @@ impl Running {
         let (old, Loaded { config, playbooks }) = (Arc::clone(&self.current.borrow()), &loaded);
         let old = &old.config;
         let settings = compose::settings(config, playbooks.clone());
-        let stays = |was: &&Cluster| config.clusters.iter().any(|is| is.name == was.name && is.is_where_it_was(was));
+        let stays =
+            |was: &&ClusterConfig| config.clusters.iter().any(|is| is.name == was.name && is.has_same_addresses(was));
         let moved: BTreeSet<ClusterId> =
             old.clusters.iter().filter(|was| !stays(was)).map(|was| was.name.clone()).collect();
         // A run needs its cluster: defib must see the result.
@@ -214,10 +215,10 @@ impl Running {
         let heirs = driver.reload(config, &settings, &moved, now);
         // Otherwise the thread that receives logs moves them.
         if config.logs.is_none() && heirs.has_renames() {
-            let folder = Folder::beside(&config.journal);
+            let folder = Folder::beside(&config.journal_dir);
             tokio::task::spawn_blocking(move || move_folders(&folder, &heirs));
         }
-        self.telling.receivers.send_replace(config.notify.clone());
+        self.telling.receivers.send_replace(config.receivers.clone());
         self.current.send_replace(Arc::new(loaded));
         Ok(())
     }
@@ -231,7 +232,7 @@ pub(super) struct Telling {
     lasts: bool,
     thread: Option<Thread>,
     /// The thread follows each change.
-    receivers: watch::Sender<Vec<Receiver>>,
+    receivers: watch::Sender<Vec<ReceiverConfig>>,
 }
 
 impl Telling {
@@ -241,9 +242,9 @@ impl Telling {
 
     /// Starts the thread if this configuration is the first that needs it. The thread has no receivers yet.
     fn prepare(&mut self, config: &Config) -> std::io::Result<()> {
-        if self.lasts && self.thread.is_none() && !config.notify.is_empty() {
+        if self.lasts && self.thread.is_none() && !config.receivers.is_empty() {
             let (hub, journal) = (Arc::clone(&self.hub), self.journal.clone());
-            let tells = notify::run(self.receivers.subscribe(), hub, journal, config.journal.clone());
+            let tells = notify::run(self.receivers.subscribe(), hub, journal, config.journal_dir.clone());
             self.thread = Some(Thread::start("notify", tells)?);
         }
         Ok(())

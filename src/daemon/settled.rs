@@ -5,7 +5,7 @@ use defib_engine::proof::PlaybookProof;
 
 use crate::api::Watched;
 use crate::compose;
-use crate::config::{Cluster, Config};
+use crate::config::{ClusterConfig, Config};
 use crate::hub::Settled;
 use crate::journal::body::Start;
 
@@ -13,7 +13,7 @@ use crate::journal::body::Start;
 pub(super) fn settled(config: &Config, settings: &FleetSettings, without_journal: Option<String>) -> Settled {
     let armed =
         |name: &str| settings.clusters.get(name).map(|cluster| cluster.allowed_playbooks.iter().cloned().collect());
-    let watched = |cluster: &Cluster| Watched {
+    let watched = |cluster: &ClusterConfig| Watched {
         armed: armed(&cluster.name).unwrap_or_default(),
         ..compose::watched(cluster, config.clusters.len() > 1)
     };
@@ -41,7 +41,7 @@ pub(super) fn started(settings: &FleetSettings) -> Start {
 }
 
 /// `prod (3 nodes, vip 192.0.2.100:6443)`.
-pub(super) fn cluster_words(cluster: &Cluster) -> String {
+pub(super) fn cluster_words(cluster: &ClusterConfig) -> String {
     let vip = cluster.vip.as_ref().map_or_else(|| "no vip".to_owned(), |vip| format!("vip {vip}"));
     format!("{} ({} nodes, {vip})", cluster.name, cluster.nodes.len())
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use defib::journal::recording::Keeper;
 use defib::journal::recording::Recorder;
 use defib::journal::{Body, Journal, NewRecord, WriteBatch};
-use defib::playbook::{self, SHIPPED, shipped};
+use defib::playbook::{self, BUILTIN_PLAYBOOKS, builtin_text};
 use defib_engine::record::{IncidentState, JournalBatch, JournalRecord};
 use defib_engine::saved::SavedState;
 use defib_engine::settings::OperatingMode;
@@ -41,7 +41,7 @@ const ROWS: &str = "finding {\"finding\":\"apiserver-down\",\"scope\":\"cp1\",\"
 /// To begin with, by the target's name.
 pub(crate) fn input(name: &str) -> Vec<Vec<u8>> {
     match name {
-        "playbook" => SHIPPED.iter().map(|(_, text)| text.as_bytes().to_vec()).collect(),
+        "playbook" => BUILTIN_PLAYBOOKS.iter().map(|(_, text)| text.as_bytes().to_vec()).collect(),
         "configuration" => vec![CONFIGURATION.into()],
         "scenario" => scenarios(),
         "recording" => vec![recording()],
@@ -51,7 +51,7 @@ pub(crate) fn input(name: &str) -> Vec<Vec<u8>> {
         "credentials" => vec![TALOSCONFIG.into(), certificate()],
         "proxmox" => answers(),
         "kubelet-log" => vec![KUBELET_LOG.into()],
-        "yaml" => vec![CONFIGURATION.into(), TALOSCONFIG.into(), shipped("restart-kubelet").unwrap().into()],
+        "yaml" => vec![CONFIGURATION.into(), TALOSCONFIG.into(), builtin_text("restart-kubelet").unwrap().into()],
         "query" => vec![b"cluster=prod&limit=50&since=1771286400000&kind=finding&&a".to_vec()],
         other => panic!("nothing good of {other}"),
     }
@@ -84,7 +84,8 @@ fn scenarios() -> Vec<Vec<u8>> {
 /// Ten seconds of a modelled cluster.
 fn recording() -> Vec<u8> {
     let folder = tempfile::tempdir().unwrap();
-    let playbooks = playbook::load(&[("start-kubelet", shipped("start-kubelet").unwrap())], None).unwrap();
+    let playbooks =
+        playbook::load_playbooks(&[("start-kubelet", builtin_text("start-kubelet").unwrap())], None).unwrap();
     let settings = world::settings(1, OperatingMode::Act, playbooks);
     let mut world = World::new(&settings, Model::well(1, Way::KubeVip, 7), 7);
     let now = |tick: u64| ClockReading {

@@ -79,7 +79,7 @@ fn printable(text: &str) {
 
 fn a_playbook(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    match playbook::parse(Path::new("p.yaml"), &text) {
+    match playbook::parse_playbook(Path::new("p.yaml"), &text) {
         Ok(playbook) => assert!(!playbook.steps.is_empty() && !playbook.name.is_empty()),
         Err(problems) => placed(&problems, &text),
     }
@@ -90,7 +90,7 @@ fn a_configuration(bytes: &[u8]) {
     let file = folder.path().join("defib.yaml");
     std::fs::write(&file, bytes).unwrap();
     let text = String::from_utf8_lossy(bytes);
-    match compose::read(&file, |_| playbook::load(playbook::SHIPPED, None)) {
+    match compose::read(&file, |_| playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None)) {
         Ok((config, _)) => assert!(!config.clusters.is_empty()),
         Err(problems) => {
             let own = problems.0.into_iter().filter(|problem| problem.file == file).collect::<Vec<_>>();
@@ -302,7 +302,7 @@ fn credentials(bytes: &[u8]) {
         printable(&error.to_string());
     }
     // What is wrong is said without the line itself, which may hold a key.
-    let talos = config::Talos { talosconfig: file, context: None };
+    let talos = config::TalosCredential { talosconfig: file, context: None };
     if let Err(error @ CredentialError::Content(_)) = talos::Credential::new(&talos).client_config() {
         assert!(!error.to_string().contains(" | "), "{error}");
     }

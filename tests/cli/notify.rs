@@ -23,7 +23,7 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use defib::config::{Kind, Receiver};
+use defib::config::{ReceiverConfig, ReceiverKind};
 use defib::journal::{Body, Delivered, Event, Journal, NewRecord, Notice, Reader, WriteBatch};
 use defib_engine::time::UnixMs;
 use nix::sys::signal::Signal;
@@ -390,8 +390,8 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
     let (_alertmanager, port) = alertmanager(folder.path(), &inbox);
     let url = folder.path().join("url");
     std::fs::write(&url, format!("http://127.0.0.1:{port}/")).unwrap();
-    let kind = Kind::Alertmanager;
-    let to = Receiver { name: "team".to_owned(), kind, url: Some(url), ..Receiver::default() };
+    let kind = ReceiverKind::Alertmanager;
+    let to = ReceiverConfig { name: "team".to_owned(), kind, url_file: Some(url), ..ReceiverConfig::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let began = now();
     let tell = |event: Event, state: &str| {

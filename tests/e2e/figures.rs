@@ -22,8 +22,8 @@ const SLOW_FSYNC_S: f64 = 0.1;
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// What one probe of the lab's own configuration sees, with other figures' places for etcd where they are given.
-async fn ask(stage: &Stage, node: Node, kind: ProbeKind, metrics: Option<config::EtcdMetrics>) -> ProbeData {
-    let mut config = config::read(&stage.lab.layout().config()).unwrap();
+async fn ask(stage: &Stage, node: Node, kind: ProbeKind, metrics: Option<config::EtcdMetricsConfig>) -> ProbeData {
+    let mut config = config::load_config(&stage.lab.layout().config()).unwrap();
     for cluster in &mut config.clusters {
         cluster.etcd_metrics = metrics.or(cluster.etcd_metrics);
     }
@@ -73,7 +73,7 @@ pub(crate) fn seen(stage: &Stage) {
             }
 
             // The same in the clear, on the port of its own.
-            let clear = config::EtcdMetrics { tls: false, port: 2381 };
+            let clear = config::EtcdMetricsConfig { tls: false, port: 2381 };
             let ProbeData::EtcdMetrics(clear) = ask(stage, node, ProbeKind::EtcdMetrics, Some(clear)).await else {
                 panic!("no figures")
             };

@@ -225,7 +225,7 @@ pub(crate) fn first_talosconfig(stage: &Stage) {
     await_answers(stage, &config);
 
     stage.in_ops(async || {
-        let source = config::Talos { talosconfig, context: None };
+        let source = config::TalosCredential { talosconfig, context: None };
         let address = SocketAddr::from((Node::Cp1.address(), TALOS_PORT));
         let talos = Talos::new(Arc::new(Kept::new(Credential::new(&source))), address);
         let said = talos.restart_service("kubelet", soon(), WITHIN * 3).await.unwrap();

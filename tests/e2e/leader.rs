@@ -20,11 +20,11 @@ async fn status(member: &Member) -> EtcdStatus {
 }
 
 pub(crate) fn is_handed_over(stage: &Stage) {
-    let config = config::read(&stage.lab.layout().config()).unwrap();
+    let config = config::load_config(&stage.lab.layout().config()).unwrap();
     let cluster = &config.clusters[0];
     let credential = Arc::new(Kept::new(Files::new(cluster.etcd.as_ref().unwrap())));
     stage.in_ops(async || {
-        let of = |node: &config::Node| {
+        let of = |node: &config::NodeConfig| {
             Member::new(Arc::clone(&credential), SocketAddr::new(node.address, cluster.ports.etcd))
         };
         let members: Vec<Member> = cluster.nodes.iter().map(of).collect();

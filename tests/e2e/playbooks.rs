@@ -83,7 +83,7 @@ pub(crate) fn started_by_talosconfig_alone(stage: &Stage) {
     let _ = std::fs::remove_file(journal.with_extension("mark"));
     std::fs::create_dir_all(&playbooks).unwrap();
     // As shipped, and less patient.
-    let text = defib::playbook::shipped("start-kubelet").unwrap();
+    let text = defib::playbook::builtin_text("start-kubelet").unwrap();
     assert_eq!(text.matches("for: 5m").count(), 1);
     std::fs::write(playbooks.join("start-kubelet.yaml"), text.replace("for: 5m", "for: 20s")).unwrap();
     let nodes: String =

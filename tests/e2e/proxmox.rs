@@ -83,7 +83,7 @@ fn config(stage: &Stage, playbook: &str, sooner: &[(&str, &str)], changes: &[(&s
     let folder = format!("e2e-{playbook}-playbooks");
     let file = stage.lab.layout().run().join(&folder).join(format!("{playbook}.yaml"));
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-    let shipped = defib::playbook::shipped(playbook).unwrap().to_owned();
+    let shipped = defib::playbook::builtin_text(playbook).unwrap().to_owned();
     let sooner = sooner.iter().fold(shipped, |text, (from, to)| {
         assert!(text.contains(from), "{text}");
         text.replace(from, to)

@@ -31,7 +31,7 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn of(stage: &Stage, node: Node) -> Store {
-        let config = config::read(&stage.lab.layout().config()).unwrap();
+        let config = config::load_config(&stage.lab.layout().config()).unwrap();
         let cluster = &config.clusters[0];
         let credential = Arc::new(Kept::new(Files::new(cluster.etcd.as_ref().unwrap())));
         let node = cluster.nodes.iter().find(|of| of.name == node.to_string()).unwrap();

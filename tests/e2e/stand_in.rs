@@ -76,7 +76,8 @@ pub(crate) fn is_read_and_restarted(stage: &Stage) {
     await_answers(stage, &config);
 
     let daemon = stage.daemon(&config);
-    let source = config::Talos { talosconfig: stage.lab.layout().talosconfig(), context: Some("lab".to_owned()) };
+    let source =
+        config::TalosCredential { talosconfig: stage.lab.layout().talosconfig(), context: Some("lab".to_owned()) };
     let talos = || {
         let credential = Arc::new(Kept::new(Credential::new(&source)));
         Talos::new(credential, SocketAddr::from(([127, 0, 0, 1], PORT)))

@@ -149,7 +149,7 @@ pub(crate) fn long_drills(stage: &Stage) {
     let playbooks = stage.lab.layout().run().join("e2e-long-drills-playbooks");
     std::fs::create_dir_all(&playbooks).unwrap();
     let less_patient =
-        defib::playbook::shipped("restart-kubelet").unwrap().replace("pod-settled: 5m", "pod-settled: 20s");
+        defib::playbook::builtin_text("restart-kubelet").unwrap().replace("pod-settled: 5m", "pod-settled: 20s");
     std::fs::write(playbooks.join("restart-kubelet.yaml"), less_patient).unwrap();
     let acts = [
         ("mode: observe", "mode: act\nplaybooks: e2e-long-drills-playbooks"),

@@ -27,7 +27,8 @@ pub(crate) fn soon() -> tokio::time::Instant {
 }
 
 pub(crate) fn talos(stage: &Stage, node: Node, context: &str) -> Talos {
-    let source = config::Talos { talosconfig: stage.lab.layout().talosconfig(), context: Some(context.to_owned()) };
+    let source =
+        config::TalosCredential { talosconfig: stage.lab.layout().talosconfig(), context: Some(context.to_owned()) };
     Talos::new(Arc::new(Kept::new(Credential::new(&source))), SocketAddr::from((node.address(), TALOS_PORT)))
 }
 
@@ -90,7 +91,7 @@ pub(crate) fn stranger(stage: &Stage) {
     let file = layout.run().join("e2e-stranger-talosconfig");
     std::fs::write(&file, text).unwrap();
     stage.in_ops(async || {
-        let source = config::Talos { talosconfig: file, context: None };
+        let source = config::TalosCredential { talosconfig: file, context: None };
         let address = SocketAddr::from((Node::Cp1.address(), TALOS_PORT));
         let error =
             Talos::new(Arc::new(Kept::new(Credential::new(&source))), address).services(WITHIN).await.unwrap_err();
@@ -230,7 +231,7 @@ pub(crate) fn etcd_through_talos(stage: &Stage) {
 /// No probe but Talos's shows a controller manager that ends. Its watch has defib ask before the last answer is old.
 pub(crate) fn a_watch_reports_a_dead_container(stage: &Stage) {
     stage.in_ops(async || {
-        let clusters = config::read(&stage.lab.layout().config()).unwrap().clusters;
+        let clusters = config::load_config(&stage.lab.layout().config()).unwrap().clusters;
         let observer = Arc::new(Observer::new(&clusters, &[], Clock::start()));
         let ((_wish, wishes), (out, mut events)) = (tokio::sync::mpsc::channel(1), tokio::sync::mpsc::channel(64));
         tokio::spawn(run::run(observer, wishes, out));

@@ -1,4 +1,5 @@
-//! What can be asked with some of the credentials alone, as a configuration decides it (`config::Cluster::sources`).
+//! What can be asked with some of the credentials alone, as a configuration decides it
+//! (`config::ClusterConfig::enabled_probes`).
 
 use defib_engine::observation::{
     CredentialInfo, ProbeFailure, ProbeOutcome, ProbeRequirement, TimeoutStage, UnknownCause,

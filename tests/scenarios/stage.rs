@@ -45,8 +45,9 @@ const POLLS_MAX: usize = 1_000;
 const LASTS_MAX: Duration = Duration::from_secs(3 * 3_600);
 
 /// The shipped ones. To read them takes longer than to play some minutes.
-static PLAYBOOKS: LazyLock<Result<Vec<Playbook>, String>> =
-    LazyLock::new(|| defib::playbook::load(defib::playbook::SHIPPED, None).map_err(|problems| problems.to_string()));
+static PLAYBOOKS: LazyLock<Result<Vec<Playbook>, String>> = LazyLock::new(|| {
+    defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())
+});
 
 /// One cluster's world, engine and journal.
 pub struct Stage {
@@ -300,7 +301,8 @@ impl Stage {
         if self.now > MonotonicTime(0) {
             return Err("a playbook is given before time passes".to_owned());
         }
-        let playbook = defib::playbook::parse(std::path::Path::new("scenario"), yaml).map_err(|why| why.to_string())?;
+        let playbook =
+            defib::playbook::parse_playbook(std::path::Path::new("scenario"), yaml).map_err(|why| why.to_string())?;
         match self.settings.playbooks.iter_mut().find(|known| known.name == playbook.name) {
             Some(known) => *known = playbook,
             None => self.settings.playbooks.push(playbook),

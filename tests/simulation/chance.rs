@@ -269,8 +269,8 @@ impl Script {
 
     #[expect(clippy::panic, reason = "a playbook of the test that does not load must be heard")]
     pub(crate) fn settings(&self) -> FleetSettings {
-        let texts = if self.reckless { RECKLESS } else { playbook::SHIPPED };
-        let playbooks = playbook::load(texts, None).unwrap_or_else(|problems| panic!("{problems}"));
+        let texts = if self.reckless { RECKLESS } else { playbook::BUILTIN_PLAYBOOKS };
+        let playbooks = playbook::load_playbooks(texts, None).unwrap_or_else(|problems| panic!("{problems}"));
         let mut settings = world::settings(self.nodes, self.mode, playbooks);
         if self.hypervisor.is_some() {
             world::ask_hypervisor(&mut settings);

@@ -345,7 +345,7 @@ impl Watch {
     ) -> Option<Violation> {
         let lasts = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
         // What an operator wrote may be called for by a mere risk, on a machine that works; what ships is not.
-        let ships = defib::playbook::SHIPPED.iter().any(|(name, _)| *name == playbook);
+        let ships = defib::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
         let well = node.well.is_some_and(|since| now.since(since) > CLEARED_WITHIN);
         let well = if ships { seen } else { well };
         let ran = |process: Process| matches!(process, Process::Running(since) if now.since(since) > KNOWN_WITHIN);

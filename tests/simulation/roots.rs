@@ -93,7 +93,8 @@ pub(crate) fn name_the_planted_fault() -> Result<(), Failed> {
 
 /// The finding and its node.
 fn longest_root(fault: &Fault, way: Way) -> Result<Option<(&'static str, String)>, String> {
-    let playbooks = playbook::load(playbook::SHIPPED, None).map_err(|problems| problems.to_string())?;
+    let playbooks =
+        playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())?;
     let (mut settings, mut model) = (world::settings(3, OperatingMode::Observe, playbooks), Model::well(3, way, 1));
     if fault.kind.is_beneath() {
         world::ask_hypervisor(&mut settings);

@@ -21,7 +21,7 @@ const APART: [(&str, &str); 3] = [
 pub(crate) fn page(written: &str) -> Result<String, String> {
     let (before, rest) = written.split_once(BEGIN).ok_or_else(|| format!("{FILE} has no {BEGIN:?}"))?;
     let (_, behind) = rest.split_once(END).ok_or_else(|| format!("{FILE} has no {END:?}"))?;
-    let schema = defib::config::schema();
+    let schema = defib::config::config_schema();
     let mut page = format!("{before}{BEGIN}");
     let apart = APART.map(|(key, title)| (title, &schema["properties"][key]));
     for (title, shape) in [("Keys for all clusters", &schema)].into_iter().chain(apart) {
@@ -79,7 +79,7 @@ fn every_key_has_its_row() -> Result<(), String> {
     let page = page(&format!("before {BEGIN}stale{END} behind"))?;
     assert!(page.starts_with("before ") && page.ends_with(" behind") && !page.contains("stale"), "{page}");
     // Each key has one description in the schema, however deep it stands.
-    let keys = defib::config::schema()["properties"].to_string().matches("\"description\":").count();
+    let keys = defib::config::config_schema()["properties"].to_string().matches("\"description\":").count();
     assert_eq!(page.lines().filter(|line| line.starts_with("| `")).count(), keys, "{page}");
     assert!(self::page("no marks").is_err());
     Ok(())

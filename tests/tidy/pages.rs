@@ -40,7 +40,9 @@ fn every_file_that_a_page_names_is_there() -> Result<(), String> {
 #[test]
 fn the_key_that_allows_each_playbook_is_right() -> Result<(), String> {
     let page = super::read(&super::root().join("docs/configuration.md"))?;
-    for playbook in defib::playbook::load(defib::playbook::SHIPPED, None).map_err(|problems| problems.to_string())? {
+    for playbook in defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
+        .map_err(|problems| problems.to_string())?
+    {
         let key = match playbook.proof {
             _ if playbook.is_manual_only() => "only `defib recover` starts it",
             PlaybookProof::LabTested { .. } | PlaybookProof::Harmless => "| `arm` |",

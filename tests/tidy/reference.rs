@@ -18,7 +18,8 @@ use defib_engine::time::HumanDuration;
 
 /// Every page: its name below `docs/reference`, and its text.
 pub(crate) fn pages() -> Result<Vec<(&'static str, String)>, String> {
-    let shipped = defib::playbook::load(defib::playbook::SHIPPED, None).map_err(|problems| problems.to_string())?;
+    let shipped = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
+        .map_err(|problems| problems.to_string())?;
     Ok(vec![
         ("findings.md", page("Findings", findings)),
         ("probes.md", page("Probes", probes)),
@@ -126,7 +127,8 @@ fn playbooks(page: &mut String, shipped: &[Playbook]) {
             repairs: _,
         } = playbook;
         let _ = write!(page, "\n## {name}\n\n");
-        let text = defib::playbook::SHIPPED.iter().find(|(shipped, _)| shipped == name).map_or("", |(_, text)| text);
+        let text =
+            defib::playbook::BUILTIN_PLAYBOOKS.iter().find(|(shipped, _)| shipped == name).map_or("", |(_, text)| text);
         for line in text.lines().map_while(|line| line.strip_prefix('#')) {
             let _ = writeln!(page, "{}", line.trim_start());
         }

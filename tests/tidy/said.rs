@@ -58,7 +58,9 @@ pub(crate) fn wanted() -> Result<Vec<Wanted>, String> {
         }
         want(format!("check {check} that holds"), " hold     ", vec![format!(": {check}: ")]);
     }
-    for playbook in defib::playbook::load(defib::playbook::SHIPPED, None).map_err(|problems| problems.to_string())? {
+    for playbook in defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)
+        .map_err(|problems| problems.to_string())?
+    {
         let name = &playbook.name;
         want(format!("playbook {name} that runs"), " decision R-", vec![format!(" {name} ")]);
         if playbook.is_manual_only() {

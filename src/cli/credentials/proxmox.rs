@@ -4,7 +4,7 @@
 //! A token may do what its role *and* its user's role allow, so both get each role, on the same paths.
 
 use super::super::{Exit, error_line, out};
-use crate::config::{Config, Hypervisor, Node, Token, Trust};
+use crate::config::{Config, HypervisorConfig, NodeConfig, ProxmoxTokenConfig, ProxmoxTrust};
 use crate::hypervisor::proxmox::api::{ACT, Role, WATCH};
 
 /// The user who may do everything in Proxmox, and needs no role.
@@ -22,22 +22,22 @@ pub(super) fn main(config: &Config) -> Exit {
         (number > 0).then(|| out(""));
         let clusters = config.clusters.iter();
         let clusters = clusters.filter(|cluster| cluster.hypervisor.as_ref() == Some(hypervisor));
-        let nodes: Vec<&Node> = clusters.flat_map(|cluster| &cluster.nodes).collect();
+        let nodes: Vec<&NodeConfig> = clusters.flat_map(|cluster| &cluster.nodes).collect();
         lines(hypervisor, &nodes).iter().for_each(|line| out(line));
     }
     Exit::Well
 }
 
-fn lines(Hypervisor { name, proxmox }: &Hypervisor, nodes: &[&Node]) -> Vec<String> {
+fn lines(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &[&NodeConfig]) -> Vec<String> {
     let mut lines = vec![
         format!("# Tokens for {name}. Run this on one host of that Proxmox cluster, as root."),
         String::new(),
         "# defib watches with this token, and cannot change anything with it.".to_owned(),
         role(WATCH),
     ];
-    lines.extend(token(&proxmox.watch));
-    lines.extend(allowed(&proxmox.watch, WATCH, "/"));
-    if let Some(act) = &proxmox.act {
+    lines.extend(token(&proxmox.read_token));
+    lines.extend(allowed(&proxmox.read_token, WATCH, "/"));
+    if let Some(act) = &proxmox.write_token {
         lines.push(String::new());
         lines.push(
             "# defib starts, resumes and resets the VMs of your nodes with this token, and raises their CPU share."
@@ -46,11 +46,11 @@ fn lines(Hypervisor { name, proxmox }: &Hypervisor, nodes: &[&Node]) -> Vec<Stri
         lines.push(role(ACT));
         // Both may be the same token, or belong to the same user.
         lines.extend(token(act).into_iter().filter(|line| !lines.contains(line)).collect::<Vec<_>>());
-        if nodes.iter().any(|node| node.vm.is_none()) {
+        if nodes.iter().any(|node| node.vm_id.is_none()) {
             lines
                 .push("# Replace each ID_OF_… by the id of that node's VM: `qm list` on its host shows it.".to_owned());
         }
-        let id = |node: &&Node| node.vm.map_or_else(|| format!("ID_OF_{}", node.name), |vm| vm.to_string());
+        let id = |node: &&NodeConfig| node.vm_id.map_or_else(|| format!("ID_OF_{}", node.name), |vm| vm.to_string());
         lines.extend(nodes.iter().flat_map(|node| allowed(act, ACT, &format!("/vms/{}", id(node)))));
     }
     lines.push(String::new());
@@ -63,7 +63,7 @@ fn role(Role { name, privileges }: Role) -> String {
 }
 
 /// Creates a user and its token. Proxmox shows the secret once.
-fn token(Token { id, secret_file }: &Token) -> Vec<String> {
+fn token(ProxmoxTokenConfig { id, secret_file }: &ProxmoxTokenConfig) -> Vec<String> {
     let (user, name) = id.split_once('!').unwrap_or((id, ""));
     let add = (user != ROOT).then(|| format!("pveum user add '{user}'"));
     let secret = format!("# This prints the secret once. Write it into {} on defib's host:", secret_file.display());
@@ -71,20 +71,20 @@ fn token(Token { id, secret_file }: &Token) -> Vec<String> {
 }
 
 /// The role for a token and its user.
-fn allowed(Token { id, .. }: &Token, role: Role, path: &str) -> Vec<String> {
+fn allowed(ProxmoxTokenConfig { id, .. }: &ProxmoxTokenConfig, role: Role, path: &str) -> Vec<String> {
     let user = id.split('!').next().unwrap_or(id);
     let user = (user != ROOT).then(|| format!("pveum acl modify {path} --roles {} --users '{user}'", role.name));
     user.into_iter().chain([format!("pveum acl modify {path} --roles {} --tokens '{id}'", role.name)]).collect()
 }
 
 /// How defib gets the hosts' certificates.
-fn certificates(trust: &Trust) -> Vec<String> {
+fn certificates(trust: &ProxmoxTrust) -> Vec<String> {
     match trust {
-        Trust::Ca(file) => vec![
+        ProxmoxTrust::Ca(file) => vec![
             format!("# `ca-file`: copy /etc/pve/pve-root-ca.pem from here to {} on defib's host.", file.display()),
             "# If /etc/pve/local/pveproxy-ssl.pem exists, copy the CA of that certificate instead.".to_owned(),
         ],
-        Trust::Fingerprints(_) => vec![
+        ProxmoxTrust::Fingerprints(_) => vec![
             "# `fingerprints`: on each host, run this. If pveproxy-ssl.pem exists there, name that file instead."
                 .to_owned(),
             "openssl x509 -noout -fingerprint -sha256 -in /etc/pve/local/pve-ssl.pem".to_owned(),

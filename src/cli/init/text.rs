@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::vip::Vip;
 use super::{Found, Plane};
 use crate::client::talos::{self as machine, Endpoint};
-use crate::config::{KubeconfigUser, Talos};
+use crate::config::{KubeconfigUser, TalosCredential};
 
 /// The usual port of API servers.
 pub(super) const API_PORT: u16 = 6_443;
@@ -16,7 +16,7 @@ pub(super) const API_PORT: u16 = 6_443;
 pub(super) struct Draft {
     /// The name of the cluster, or of a context for it.
     pub(super) cluster: String,
-    pub(super) talos: Talos,
+    pub(super) talos: TalosCredential,
     pub(super) plane: Plane,
     pub(super) vip: Option<Vip>,
     /// The credential for the API servers; none: defib does not probe them.
@@ -137,7 +137,7 @@ pub(super) fn name(context: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{self, Cluster, Kubernetes};
+    use crate::config::{self, ClusterConfig, KubernetesCredential};
 
     fn draft(port: u16, told_by: Option<&str>, server: Option<&str>) -> Draft {
         let node = |number: u8| Found { name: format!("cp{number}"), address: [192, 0, 2, number].into() };
@@ -145,7 +145,10 @@ mod tests {
         let mut draft = Draft {
             vip: None,
             cluster: "admin@Prod".to_owned(),
-            talos: Talos { talosconfig: "/tmp/a \"b\"/talosconfig".into(), context: Some("admin@Prod".to_owned()) },
+            talos: TalosCredential {
+                talosconfig: "/tmp/a \"b\"/talosconfig".into(),
+                context: Some("admin@Prod".to_owned()),
+            },
             plane: Plane {
                 nodes: vec![node(1), node(2)],
                 port,
@@ -164,11 +167,11 @@ mod tests {
         draft
     }
 
-    fn read(draft: &Draft) -> Cluster {
+    fn read(draft: &Draft) -> ClusterConfig {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("defib.yaml");
         std::fs::write(&file, draft.text()).unwrap();
-        config::read(&file).unwrap_or_else(|problems| panic!("{problems}")).clusters.remove(0)
+        config::load_config(&file).unwrap_or_else(|problems| panic!("{problems}")).clusters.remove(0)
     }
 
     #[test]
@@ -179,7 +182,7 @@ mod tests {
         assert_eq!(talos.talosconfig, Path::new("/tmp/a \"b\"/talosconfig"));
         assert_eq!(talos.context.as_deref(), Some("admin@Prod"));
         assert_eq!(read(&draft(36_525, None, None)).ports.talos, 36_525);
-        let current = Talos { context: None, ..draft(50_000, None, None).talos };
+        let current = TalosCredential { context: None, ..draft(50_000, None, None).talos };
         assert_eq!(read(&Draft { talos: current, ..draft(50_000, None, None) }).talos.unwrap().context, None);
         let beside = Draft { folder: "/tmp/a \"b\"".into(), ..draft(50_000, None, None) };
         assert!(beside.text().contains("talosconfig: \"talosconfig\""), "{}", beside.text());
@@ -190,7 +193,7 @@ mod tests {
         let told = Some("192.0.2.1:50000");
         let cluster = read(&draft(50_000, told, Some("https://192.0.2.100:6443")));
         assert_eq!(cluster.vip, Some("192.0.2.100:6443".parse::<std::net::SocketAddr>().unwrap().into()));
-        let Some(Kubernetes::Kubeconfig(user)) = cluster.kubernetes else { unreachable!() };
+        let Some(KubernetesCredential::Kubeconfig(user)) = cluster.kubernetes else { unreachable!() };
         assert_eq!(user.context.as_deref(), Some("admin@prod"));
         let cluster = read(&draft(50_000, told, Some("https://192.0.2.2:443")));
         assert_eq!((cluster.vip, cluster.ports.apiserver), (None, 443));

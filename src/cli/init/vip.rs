@@ -12,7 +12,7 @@ use crate::client::credential::Credential;
 use crate::client::kept::Kept;
 use crate::client::talos::state::NodeAddresses;
 use crate::client::talos::{self as machine, Endpoint};
-use crate::config::Talos;
+use crate::config::TalosCredential;
 
 /// A VIP, and how it was found.
 #[derive(Debug, PartialEq, Eq)]
@@ -22,7 +22,12 @@ pub(super) struct Vip {
 }
 
 /// The VIP, if there is exactly one address that can be it. `server` is where a kubeconfig leads.
-pub(super) async fn find(server: Option<&Endpoint>, plane: &Plane, talos: &Talos, offline: bool) -> Option<Vip> {
+pub(super) async fn find(
+    server: Option<&Endpoint>,
+    plane: &Plane,
+    talos: &TalosCredential,
+    offline: bool,
+) -> Option<Vip> {
     let until = Instant::now() + ASK_WITHIN;
     let behind = match server {
         Some(server) => match server.address() {
@@ -55,7 +60,7 @@ pub(super) async fn find(server: Option<&Endpoint>, plane: &Plane, talos: &Talos
 }
 
 /// Every node with all its addresses; none if a node does not say them.
-async fn carried(plane: &Plane, talos: &Talos) -> Option<Vec<(Found, Vec<IpAddr>)>> {
+async fn carried(plane: &Plane, talos: &TalosCredential) -> Option<Vec<(Found, Vec<IpAddr>)>> {
     let (credential, until) = (Arc::new(Kept::new(Credential::new(talos))), Instant::now() + ASK_WITHIN);
     let mut asking = JoinSet::new();
     for node in plane.nodes.iter().cloned() {

@@ -79,7 +79,7 @@ async fn show(mut screen: Screen, config: &Config) -> io::Result<()> {
     let mut terminal = Terminal::new(Ansi::new(said::paints()))?;
     let (mut keys, mut watch) = (keys::pressed(), Watch::default());
     let (tell, mut answers) = mpsc::channel(1);
-    tokio::spawn(ask(Caller::new(&config.journal).silent(), tell));
+    tokio::spawn(ask(Caller::new(&config.journal_dir).silent(), tell));
     loop {
         terminal.draw(|frame| screen.draw(&watch, Instant::now(), frame.buffer_mut()))?;
         tokio::select! {
@@ -132,7 +132,7 @@ fn unanswered(error: &CallError, config: &Config) -> String {
         CallError::Absent(_) if super::is_model(config) => {
             "The rehearsal is over. `defib history` shows it.".to_owned()
         }
-        CallError::Absent(_) if crate::journal::holder(&config.journal).is_none() => {
+        CallError::Absent(_) if crate::journal::holder(&config.journal_dir).is_none() => {
             "defib does not run, so nothing is watched. Start it: `defib run`. Or look once: `defib check`.".to_owned()
         }
         error => format!("No answer: {error}. To look without the daemon: `defib check`."),

@@ -56,7 +56,7 @@ struct State {
 impl Management {
     /// Nothing is opened or dialled yet.
     #[must_use]
-    pub fn new(config: &defib_config::ClusterApi) -> Management {
+    pub fn new(config: &defib_config::ClusterApiConfig) -> Management {
         let credential = Kept::new(Credential::with_server(&config.management));
         Management {
             credential,

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_base::file::{self, FileStamp};
 use defib_base::yaml::{YamlError, YamlErrors};
-use defib_config::{KubeconfigUser, Kubernetes, Talos};
+use defib_config::{KubeconfigUser, KubernetesCredential, TalosCredential};
 use rustls::ClientConfig;
 
 use super::kept::{Access, Holds, Kept, Source};
@@ -72,7 +72,7 @@ impl fmt::Debug for Credential {
 impl Credential {
     /// The credential in a talosconfig. Nothing is opened yet.
     #[must_use]
-    pub fn new(talos: &Talos) -> Credential {
+    pub fn new(talos: &TalosCredential) -> Credential {
         let (file, context) = (talos.talosconfig.clone(), talos.context.clone());
         Credential { file, context, read: talos::credential, made: Mutex::default() }
     }
@@ -125,10 +125,10 @@ impl Credential {
 
 /// The credential for API servers, kept in memory.
 #[must_use]
-pub fn for_kubernetes(access: &Kubernetes) -> Kept {
+pub fn for_kubernetes(access: &KubernetesCredential) -> Kept {
     match access {
-        Kubernetes::Pem(credential) => Kept::new(Files::new(credential)),
-        Kubernetes::Kubeconfig(user) => Kept::new(Credential::of_kubeconfig(user)),
+        KubernetesCredential::Pem(credential) => Kept::new(Files::new(credential)),
+        KubernetesCredential::Kubeconfig(user) => Kept::new(Credential::of_kubeconfig(user)),
     }
 }
 

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use defib_base::awake_time::{AwakeInstant, timeout_at};
-use defib_config::{Cluster, Vip, VipAddress};
+use defib_config::{ClusterConfig, VipAddress, VipConfig};
 use defib_engine::observation::{ProbePath, UnknownCause};
 use defib_engine::settings::VipProvider;
 use tokio::task::JoinSet;
@@ -34,7 +34,7 @@ const PORT_LOOKUP_EVERY: Duration = Duration::from_secs(60);
 /// The control plane endpoint of one cluster.
 #[derive(Debug)]
 pub struct ControlPlaneEndpoint {
-    vip: Vip,
+    vip: VipConfig,
     apiserver_port: u16,
     nodes: Vec<IpAddr>,
     credential: Option<Arc<Kept>>,
@@ -59,7 +59,7 @@ struct EndpointState {
 impl ControlPlaneEndpoint {
     /// Returns `None` if the cluster has no endpoint. Opens no file and dials no server.
     #[must_use]
-    pub fn new(cluster: &Cluster, credential: Option<Arc<Kept>>) -> Option<ControlPlaneEndpoint> {
+    pub fn new(cluster: &ClusterConfig, credential: Option<Arc<Kept>>) -> Option<ControlPlaneEndpoint> {
         let vip = cluster.vip.clone()?;
         // Talos refuses anonymous requests, and has no such ConfigMap.
         let looks_up_port = vip.has_default_port && cluster.talos.is_none();

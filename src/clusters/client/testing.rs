@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use defib_config::Credential;
+use defib_config::PemFilePaths;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
@@ -61,9 +61,9 @@ impl Authority {
     }
 
     /// A client's credential in files.
-    pub(crate) fn credential(&self, folder: &Path) -> Credential {
+    pub(crate) fn credential(&self, folder: &Path) -> PemFilePaths {
         let (certificate, key) = self.issue(LOOPBACK, 2100);
-        Credential {
+        PemFilePaths {
             ca: written(folder, "ca.crt", &self.pem),
             certificate: written(folder, "client.crt", &certificate),
             key: written(folder, "client.key", &key),

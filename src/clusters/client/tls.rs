@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use defib_base::pem::{self, PemBlock, PemError};
-use defib_config::Credential;
+use defib_config::PemFilePaths;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -245,8 +245,8 @@ impl std::fmt::Debug for Files {
 impl Files {
     /// A credential in three PEM files. Nothing is opened yet.
     #[must_use]
-    pub fn new(credential: &Credential) -> Files {
-        let Credential { ca, certificate, key } = credential;
+    pub fn new(credential: &PemFilePaths) -> Files {
+        let PemFilePaths { ca, certificate, key } = credential;
         Files::of([ca, certificate, key].map(|file| Part::File(file.clone())))
     }
 

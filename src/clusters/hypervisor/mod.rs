@@ -42,7 +42,11 @@ pub trait Driver: Debug + Send + Sync {
     fn forget(&self, cluster: &str);
 
     /// A sentence for each privilege that the `configured` credentials lack, in general or on these machines.
-    fn missing_privileges<'a>(&'a self, configured: &'a config::Hypervisor, vms: &'a [u64]) -> Answer<'a, Vec<String>>;
+    fn missing_privileges<'a>(
+        &'a self,
+        configured: &'a config::HypervisorConfig,
+        vms: &'a [u64],
+    ) -> Answer<'a, Vec<String>>;
 }
 
 /// The machine of one node. In a look, `closely` says that a decision waits for it, so no earlier answer will do.
@@ -87,7 +91,7 @@ pub struct Order<'a> {
 
 /// The driver for this configuration. Opens no file and dials no server.
 #[must_use]
-pub fn driver(configured: &config::Hypervisor) -> Arc<dyn Driver> {
+pub fn driver(configured: &config::HypervisorConfig) -> Arc<dyn Driver> {
     Arc::new(proxmox::Datacenter::new(configured.name.clone(), proxmox::api::Proxmox::new(&configured.proxmox)))
 }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use defib_base::listener::bind_with_retry;
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
-use defib_config::{Cluster, Node};
+use defib_config::{ClusterConfig, NodeConfig};
 use defib_engine::observation::NodeName;
 use defib_engine::route::ApiRoute;
 use socket2::{SockRef, TcpKeepalive};
@@ -48,13 +48,13 @@ pub(super) struct Plan {
 
 impl Plan {
     /// `None` if the cluster has no listener.
-    pub(super) fn of(cluster: &Cluster) -> Option<Plan> {
-        let lifeline = cluster.lifeline.as_ref()?;
-        let server = |node: &Node| (node.name.clone(), SocketAddr::new(node.address, cluster.ports.apiserver));
+    pub(super) fn of(cluster: &ClusterConfig) -> Option<Plan> {
+        let lifeline = cluster.api_fallback.as_ref()?;
+        let server = |node: &NodeConfig| (node.name.clone(), SocketAddr::new(node.address, cluster.ports.apiserver));
         Some(Plan {
             cluster: cluster.name.clone(),
             listen: lifeline.listen?,
-            connections: lifeline.connections,
+            connections: lifeline.max_connections,
             servers: cluster.nodes.iter().map(server).collect(),
         })
     }

@@ -34,7 +34,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_config::Cluster;
+use defib_config::ClusterConfig;
 use defib_engine::observation::ClusterId;
 use defib_engine::route::ApiRoute;
 use tokio::sync::watch;
@@ -115,7 +115,7 @@ impl Lifelines {
     ///
     /// # Errors
     /// The system cannot start a thread or an event loop.
-    pub fn start(clusters: &[Cluster], saved: &BTreeMap<ClusterId, ApiRoute>) -> std::io::Result<Lifelines> {
+    pub fn start(clusters: &[ClusterConfig], saved: &BTreeMap<ClusterId, ApiRoute>) -> std::io::Result<Lifelines> {
         Lifelines::default().settled(clusters, saved)
     }
 
@@ -124,9 +124,13 @@ impl Lifelines {
     ///
     /// # Errors
     /// As [`Lifelines::start`].
-    pub fn settled(&self, clusters: &[Cluster], saved: &BTreeMap<ClusterId, ApiRoute>) -> std::io::Result<Lifelines> {
+    pub fn settled(
+        &self,
+        clusters: &[ClusterConfig],
+        saved: &BTreeMap<ClusterId, ApiRoute>,
+    ) -> std::io::Result<Lifelines> {
         let (mut lifelines, mut change, none) = (Lifelines::default(), Change::default(), Parts::default());
-        for cluster in clusters.iter().filter(|cluster| cluster.lifeline.is_some()) {
+        for cluster in clusters.iter().filter(|cluster| cluster.api_fallback.is_some()) {
             let old = self.lines.get(&cluster.name).unwrap_or(&none);
             let route = old.routes().next().map(|routes| routes.borrow().clone());
             let route = route.or_else(|| saved.get(&cluster.name).cloned()).unwrap_or_default();

@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use defib_config::{Kubeconfig, Lifeline, Node, Ports, Schedule};
+use defib_config::{ApiFallbackConfig, FallbackKubeconfig, NodeConfig, NodePorts, SnapshotSchedule};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
@@ -31,7 +31,7 @@ struct Scene {
     nodes: Vec<Option<TcpListener>>,
     lifelines: Lifelines,
     address: SocketAddr,
-    cluster: Cluster,
+    cluster: ClusterConfig,
 }
 
 impl Scene {
@@ -43,31 +43,35 @@ impl Scene {
         let (port, mut all) = listeners(&addresses).await;
         // The API fallback's own port. It is free again in a moment, and no other test uses this address.
         let address = all.remove(0).local_addr().unwrap();
-        let cluster = Cluster {
+        let cluster = ClusterConfig {
             name: "prod".to_owned(),
             vip: None,
             nodes: addresses[1..]
                 .iter()
                 .enumerate()
-                .map(|(number, address)| Node {
+                .map(|(number, address)| NodeConfig {
                     name: format!("n{}", number + 1),
                     address: (*address).into(),
-                    vm: None,
+                    vm_id: None,
                 })
                 .collect(),
-            ports: Ports { apiserver: port, etcd: 1, talos: 2 },
+            ports: NodePorts { apiserver: port, etcd: 1, talos: 2 },
             kubernetes: None,
             etcd: None,
             etcd_metrics: None,
             talos: None,
             hypervisor: None,
-            arm: Vec::new(),
-            arm_unproven: Vec::new(),
+            allowed_playbooks: Vec::new(),
+            allowed_unproven: Vec::new(),
             snapshots: None,
             maintenance: Vec::new(),
             thresholds: defib_engine::threshold::ThresholdOverrides::default(),
-            lifeline: Some(Lifeline { listen: Some(address), connections, kubeconfig: None }),
-            logs: None,
+            api_fallback: Some(ApiFallbackConfig {
+                listen: Some(address),
+                max_connections: connections,
+                kubeconfig: None,
+            }),
+            logs_dir: None,
             cluster_api: None,
             owner: None,
             runbook: None,
@@ -111,7 +115,7 @@ impl Scene {
         self.lifelines.lead("prod", route(ready, suspect));
     }
 
-    fn reload(&mut self, change: impl FnOnce(&mut Cluster)) {
+    fn reload(&mut self, change: impl FnOnce(&mut ClusterConfig)) {
         change(&mut self.cluster);
         self.lifelines = self.lifelines.settled(std::slice::from_ref(&self.cluster), &BTreeMap::new()).unwrap();
     }
@@ -326,18 +330,18 @@ async fn a_reload_cuts_connections_only_if_the_listener_or_the_nodes_change() {
     let mut scene = Scene::new(2, 8, route(&["n2"], &[])).await;
     let (mut client, mut server) = scene.pair(2).await;
     scene.reload(|cluster| {
-        cluster.snapshots = Some(Schedule { every: SOON, keep: 1, folder: folder.path().into() });
+        cluster.snapshots = Some(SnapshotSchedule { interval: SOON, keep: 1, dir: folder.path().into() });
         cluster.ports.etcd += 1;
         let file = folder.path().join("out");
-        let kubeconfig = Kubeconfig { file, from: None, context: None, server_name: None };
-        cluster.lifeline.as_mut().unwrap().kubeconfig = Some(kubeconfig);
+        let kubeconfig = FallbackKubeconfig { file, source: None, context: None, server_name: None };
+        cluster.api_fallback.as_mut().unwrap().kubeconfig = Some(kubeconfig);
     });
     drop(scene.pair(2).await);
     speaks(&mut client, &mut server).await;
     speaks(&mut server, &mut client).await;
 
     let mut old = scene.lifelines.lines["prod"].line.as_ref().unwrap().runs.clone();
-    scene.reload(|cluster| cluster.lifeline.as_mut().unwrap().connections = 9);
+    scene.reload(|cluster| cluster.api_fallback.as_mut().unwrap().max_connections = 9);
     let end = rest(&mut client).await;
     assert!(end == Ok(Vec::new()) || end == Err(ErrorKind::ConnectionReset), "{end:?}");
     // The old listener may close a moment after its connections.
@@ -353,7 +357,7 @@ async fn a_new_listener_begins_after_the_end_of_the_old_one() {
     let mut scene = Scene::new(1, 8, ApiRoute::default()).await;
     let address = scene.nodes[0].as_ref().unwrap().local_addr().unwrap();
     scene.dies(1);
-    scene.cluster.lifeline.as_mut().unwrap().listen = Some(address);
+    scene.cluster.api_fallback.as_mut().unwrap().listen = Some(address);
     let line = Task { settings: Plan::of(&scene.cluster).unwrap(), routes: routes.1, runs: new.0 };
     tokio::spawn(carry(Change { lines: vec![line], keepers: Vec::new(), ending: vec![old] }));
     for _ in 0..10 {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use defib_base::clock::Clock;
 use defib_base::private_files;
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
-use defib_config::Logs;
+use defib_config::LogReceiverConfig;
 use defib_engine::time::MonotonicTime;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncReadExt;
@@ -125,8 +125,8 @@ impl Used {
 impl Receiver {
     /// A receiver that does not listen yet.
     #[must_use]
-    pub fn new(logs: Logs, folder: Folder, senders: Senders, clock: Clock) -> Receiver {
-        let Logs { listen, bytes_max } = logs;
+    pub fn new(logs: LogReceiverConfig, folder: Folder, senders: Senders, clock: Clock) -> Receiver {
+        let LogReceiverConfig { listen, max_bytes: bytes_max } = logs;
         let net = SubsystemHealthReporter::new(SubsystemKind::Logs, &listen.to_string());
         let connections_max = CONNECTIONS_MAX;
         Receiver { listen, bytes_max, connections_max, folder, senders, clock, net, state: Mutex::default() }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use defib_base::clock::Clock;
 use defib_base::subsystem_health;
-use defib_config::Logs;
+use defib_config::LogReceiverConfig;
 use socket2::{Domain, Socket, Type};
 use tokio::sync::oneshot;
 
@@ -90,7 +90,12 @@ impl Stage {
         let (journal, senders) = (tempfile::tempdir().unwrap(), Senders::default());
         let folder = Folder::beside(journal.path());
         senders.configured([node("cp1", CP1), node("cp2", CP2)]);
-        let mut receiver = Receiver::new(Logs { listen, bytes_max }, folder.clone(), senders.clone(), Clock::start());
+        let mut receiver = Receiver::new(
+            LogReceiverConfig { listen, max_bytes: bytes_max },
+            folder.clone(),
+            senders.clone(),
+            Clock::start(),
+        );
         adjust(&mut receiver);
         let (ends, ended) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

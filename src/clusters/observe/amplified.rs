@@ -5,7 +5,7 @@
 use std::convert::Infallible;
 use std::process::Command;
 
-use defib_config::Credential;
+use defib_config::PemFilePaths;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http2;
@@ -84,11 +84,11 @@ async fn the_asker_with_little_memory() {
     let folder = std::path::PathBuf::from(std::env::var("FOLDER").unwrap());
     let [ca, certificate, key] = ["ca.crt", "client.crt", "client.key"].map(|name| folder.join(name));
     let talosconfig = folder.join("talosconfig");
-    let cluster = Cluster {
+    let cluster = ClusterConfig {
         kubernetes: None,
-        etcd: Some(Credential { ca, certificate, key }),
+        etcd: Some(PemFilePaths { ca, certificate, key }),
         etcd_metrics: None,
-        talos: Some(defib_config::Talos { talosconfig, context: None }),
+        talos: Some(defib_config::TalosCredential { talosconfig, context: None }),
         ..tests::cluster(&World::new(), port)
     };
     let observer = Arc::new(Observer::new(&[cluster], &[], Clock::start()));

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use defib_config::{EtcdMetrics, Node, Ports, Talos as TalosFile};
+use defib_config::{EtcdMetricsConfig, NodeConfig, NodePorts, TalosCredential as TalosFile};
 use defib_engine::observation::ProbeData;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -151,26 +151,26 @@ async fn hostile(manner: Manner, authority: &Authority, most: Arc<AtomicU64>) ->
 fn cluster(
     manner: Manner,
     port: u16,
-    credential: &defib_config::Credential,
+    credential: &defib_config::PemFilePaths,
     talosconfig: std::path::PathBuf,
-) -> Cluster {
-    Cluster {
+) -> ClusterConfig {
+    ClusterConfig {
         name: format!("{manner:?}"),
         vip: Some(SocketAddr::new(LOOPBACK, port).into()),
-        nodes: vec![Node { name: "cp1".to_owned(), address: LOOPBACK, vm: None }],
-        ports: Ports { apiserver: port, etcd: port, talos: port },
+        nodes: vec![NodeConfig { name: "cp1".to_owned(), address: LOOPBACK, vm_id: None }],
+        ports: NodePorts { apiserver: port, etcd: port, talos: port },
         kubernetes: Some(credential.clone().into()),
         etcd: Some(credential.clone()),
-        etcd_metrics: Some(EtcdMetrics { tls: true, port }),
+        etcd_metrics: Some(EtcdMetricsConfig { tls: true, port }),
         talos: Some(TalosFile { talosconfig, context: None }),
         hypervisor: None,
-        arm: Vec::new(),
-        arm_unproven: Vec::new(),
+        allowed_playbooks: Vec::new(),
+        allowed_unproven: Vec::new(),
         snapshots: None,
         maintenance: Vec::new(),
         thresholds: defib_engine::threshold::ThresholdOverrides::default(),
-        lifeline: None,
-        logs: None,
+        api_fallback: None,
+        logs_dir: None,
         cluster_api: None,
         owner: None,
         runbook: None,
@@ -193,7 +193,7 @@ async fn neighbour() -> u16 {
     port
 }
 
-pub(super) fn talosconfig(folder: &std::path::Path, credential: &defib_config::Credential) -> std::path::PathBuf {
+pub(super) fn talosconfig(folder: &std::path::Path, credential: &defib_config::PemFilePaths) -> std::path::PathBuf {
     let packed = |file: &std::path::Path| STANDARD.encode(std::fs::read(file).unwrap());
     let text = format!(
         "context: a\ncontexts:\n  a:\n    ca: {}\n    crt: {}\n    key: {}\n",
@@ -218,10 +218,10 @@ async fn every_protocol_ends_in_a_typed_failure_in_time_and_the_neighbour_is_wel
     }
     let mut well = cluster(Manner::Mute, 1, &credential, talosconfig);
     well.name = "well".to_owned();
-    well.etcd_metrics = Some(EtcdMetrics { tls: false, port: neighbour().await });
+    well.etcd_metrics = Some(EtcdMetricsConfig { tls: false, port: neighbour().await });
     clusters.push(well);
     // With one node and one VIP each kind has one target.
-    let kinds = clusters[0].sources().filter(|spec| spec.path != ProbePath::Local).count();
+    let kinds = clusters[0].enabled_probes().filter(|spec| spec.path != ProbePath::Local).count();
     assert!(kinds >= 14, "{kinds}");
     let observer = Arc::new(Observer::new(&clusters, &[], Clock::start()));
 

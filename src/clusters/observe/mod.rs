@@ -38,7 +38,7 @@ use std::time::Duration;
 use defib_base::awake_time::{self, AwakeInstant};
 use defib_base::clock::Clock;
 use defib_base::subsystem_health;
-use defib_config::Cluster;
+use defib_config::ClusterConfig;
 use defib_engine::observation::{
     Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, ProbePath, ProbeRequirement, ProbeScope, ProbeSpec,
     ProbeTarget, TimeoutStage, UnknownCause,
@@ -121,7 +121,7 @@ enum Client {
 impl Observer {
     /// Makes a client for everything that the configuration allows. Opens no file and dials no server.
     #[must_use]
-    pub fn new(clusters: &[Cluster], canaries: &[SocketAddr], clock: Clock) -> Observer {
+    pub fn new(clusters: &[ClusterConfig], canaries: &[SocketAddr], clock: Clock) -> Observer {
         Observer::through(Arc::new(Clients::new(clusters)), canaries, clock)
     }
 
@@ -139,7 +139,7 @@ impl Observer {
         }
         for cluster in clients.clusters() {
             let nodes: Vec<_> = cluster.nodes.keys().cloned().collect();
-            for spec in cluster.config.sources().chain(cluster.config.ports_alone()) {
+            for spec in cluster.config.enabled_probes().chain(cluster.config.port_only_probes()) {
                 for target in spec.kind.targets(&cluster.config.name, &nodes) {
                     let port = || port(&cluster.config, &target, spec.kind).map(Client::Port);
                     let Some(client) = client(cluster, &target, spec).or_else(port) else { continue };
@@ -268,7 +268,7 @@ fn client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> O
             kubernetes: cluster.kubernetes.clone(),
             etcd: cluster.etcd.clone(),
             talos: cluster.talos.clone(),
-            vip: config.vip.as_ref().and_then(defib_config::Vip::ip),
+            vip: config.vip.as_ref().and_then(defib_config::VipConfig::ip),
             ports: config.ports,
         })),
         ProbeRequirement::Snapshots => {
@@ -293,7 +293,7 @@ fn client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> O
 }
 
 /// The server's port, for kinds of probe that learn something from it without a credential.
-fn port(config: &Cluster, target: &ProbeTarget, kind: ProbeKind) -> Option<SocketAddr> {
+fn port(config: &ClusterConfig, target: &ProbeTarget, kind: ProbeKind) -> Option<SocketAddr> {
     let port = match kind {
         ProbeKind::Apiserver => config.ports.apiserver,
         ProbeKind::EtcdStatus => config.ports.etcd,
@@ -302,7 +302,7 @@ fn port(config: &Cluster, target: &ProbeTarget, kind: ProbeKind) -> Option<Socke
     Some(SocketAddr::new(address(config, target)?, port))
 }
 
-fn address(config: &Cluster, target: &ProbeTarget) -> Option<IpAddr> {
+fn address(config: &ClusterConfig, target: &ProbeTarget) -> Option<IpAddr> {
     let name = target.node()?;
     config.nodes.iter().find(|node| node.name == *name).map(|node| node.address)
 }

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::io::Read as _;
 use std::process::{Child, Command, Stdio};
 
-use defib_config::Credential;
+use defib_config::PemFilePaths;
 use defib_engine::event::EngineEvent;
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -143,8 +143,8 @@ fn the_observer_that_is_stopped() {
     let port = std::env::var("PORT").unwrap().parse().unwrap();
     let here = SocketAddr::from((LOOPBACK, port));
     let file = |name| std::path::Path::new(&std::env::var("FOLDER").unwrap()).join(name);
-    let credential = Credential { ca: file("ca.crt"), certificate: file("client.crt"), key: file("client.key") };
-    let cluster = Cluster {
+    let credential = PemFilePaths { ca: file("ca.crt"), certificate: file("client.crt"), key: file("client.key") };
+    let cluster = ClusterConfig {
         kubernetes: Some(credential.into()),
         etcd: None,
         etcd_metrics: None,

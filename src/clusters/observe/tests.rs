@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use defib_config::{EtcdMetrics, Node, Ports, Talos as TalosFile};
+use defib_config::{EtcdMetricsConfig, NodeConfig, NodePorts, TalosCredential as TalosFile};
 use defib_engine::event::EngineEvent;
 use defib_engine::observation::ProbeData;
 use tokio::sync::mpsc;
@@ -12,24 +12,24 @@ use crate::client::kubernetes::tests::{World, listen};
 
 const LONG: Duration = Duration::from_secs(10);
 
-pub(super) fn cluster(world: &World, apiserver: u16) -> Cluster {
-    Cluster {
+pub(super) fn cluster(world: &World, apiserver: u16) -> ClusterConfig {
+    ClusterConfig {
         name: "home".to_owned(),
         vip: Some(SocketAddr::from(([127, 0, 0, 1], apiserver)).into()),
-        nodes: vec![Node { name: "cp1".to_owned(), address: [127, 0, 0, 1].into(), vm: None }],
-        ports: Ports { apiserver, etcd: apiserver, talos: apiserver },
+        nodes: vec![NodeConfig { name: "cp1".to_owned(), address: [127, 0, 0, 1].into(), vm_id: None }],
+        ports: NodePorts { apiserver, etcd: apiserver, talos: apiserver },
         kubernetes: Some(world.credential().into()),
         etcd: Some(world.credential()),
-        etcd_metrics: Some(EtcdMetrics { tls: true, port: apiserver }),
+        etcd_metrics: Some(EtcdMetricsConfig { tls: true, port: apiserver }),
         talos: Some(TalosFile { talosconfig: world.folder.path().join("talosconfig"), context: None }),
         hypervisor: None,
-        arm: Vec::new(),
-        arm_unproven: Vec::new(),
+        allowed_playbooks: Vec::new(),
+        allowed_unproven: Vec::new(),
         snapshots: None,
         maintenance: Vec::new(),
         thresholds: defib_engine::threshold::ThresholdOverrides::default(),
-        lifeline: None,
-        logs: None,
+        api_fallback: None,
+        logs_dir: None,
         cluster_api: None,
         owner: None,
         runbook: None,
@@ -122,7 +122,7 @@ fn wishes_for_all_that_the_configuration_allows() {
 fn every_source_of_a_cluster_is_asked_of_all_its_targets() {
     let world = World::new();
     let all = cluster(&world, 1);
-    let without = |leave_out: fn(&mut Cluster)| {
+    let without = |leave_out: fn(&mut ClusterConfig)| {
         let mut cluster = all.clone();
         leave_out(&mut cluster);
         cluster
@@ -137,8 +137,8 @@ fn every_source_of_a_cluster_is_asked_of_all_its_targets() {
     for cluster in clusters {
         let nodes = [cluster.nodes[0].name.clone()];
         let wanted = cluster
-            .sources()
-            .chain(cluster.ports_alone())
+            .enabled_probes()
+            .chain(cluster.port_only_probes())
             .flat_map(|spec| spec.kind.targets(&cluster.name, &nodes).into_iter().map(|t| (t, spec.kind)));
         let wanted: std::collections::BTreeSet<_> = wanted.collect();
         let observer = Observer::new(std::slice::from_ref(&cluster), &[], Clock::start());

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib_config::Schedule;
+use defib_config::SnapshotSchedule;
 use defib_engine::observation::{SnapshotInfo, SnapshotStatus};
 use defib_engine::time::UnixMs;
 
@@ -20,7 +20,7 @@ const ENTRIES_MAX: usize = 100_000;
 #[derive(Debug)]
 pub struct SnapshotFolder {
     cluster: String,
-    schedule: Schedule,
+    schedule: SnapshotSchedule,
     failed: Mutex<Option<String>>,
 }
 
@@ -35,7 +35,7 @@ struct File {
 impl SnapshotFolder {
     /// Opens nothing yet.
     #[must_use]
-    pub fn new(cluster: &str, schedule: &Schedule) -> SnapshotFolder {
+    pub fn new(cluster: &str, schedule: &SnapshotSchedule) -> SnapshotFolder {
         SnapshotFolder { cluster: cluster.to_owned(), schedule: schedule.clone(), failed: Mutex::default() }
     }
 
@@ -48,7 +48,7 @@ impl SnapshotFolder {
     /// How often one is to be taken.
     #[must_use]
     pub fn every(&self) -> Duration {
-        self.schedule.every
+        self.schedule.interval
     }
 
     /// What is kept. It reads the disk.
@@ -61,7 +61,7 @@ impl SnapshotFolder {
             None => None,
         };
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Ok(SnapshotStatus { interval: self.schedule.every, newest, last_error: failed })
+        Ok(SnapshotStatus { interval: self.schedule.interval, newest, last_error: failed })
     }
 
     /// How the last attempt ended; none: well.
@@ -74,11 +74,11 @@ impl SnapshotFolder {
     /// # Errors
     /// What the disk says.
     pub fn next(&self, now: UnixMs) -> io::Result<PathBuf> {
-        defib_base::private_files::create_dir_all(&self.schedule.folder)?;
+        defib_base::private_files::create_dir_all(&self.schedule.dir)?;
         for cut_off in self.files()?.iter().filter(|file| !file.whole) {
             std::fs::remove_file(&cut_off.path)?;
         }
-        Ok(self.schedule.folder.join(file_name(&self.cluster, now)))
+        Ok(self.schedule.dir.join(file_name(&self.cluster, now)))
     }
 
     /// Takes the oldest away until as many are left as are to be kept; how many went. It writes to the disk.
@@ -94,7 +94,7 @@ impl SnapshotFolder {
 
     /// Every file of this cluster, the oldest first.
     fn files(&self) -> io::Result<Vec<File>> {
-        let entries = match std::fs::read_dir(&self.schedule.folder) {
+        let entries = match std::fs::read_dir(&self.schedule.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
         };
@@ -139,7 +139,7 @@ fn stamped(stamp: &str) -> Option<UnixMs> {
 /// Its path, for those who say where it is.
 impl AsRef<Path> for SnapshotFolder {
     fn as_ref(&self) -> &Path {
-        &self.schedule.folder
+        &self.schedule.dir
     }
 }
 
@@ -150,7 +150,10 @@ mod tests {
     const NOW: UnixMs = UnixMs(1_795_492_761_000);
 
     fn snapshots(folder: &Path, cluster: &str, keep: usize) -> SnapshotFolder {
-        SnapshotFolder::new(cluster, &Schedule { every: Duration::from_secs(3_600), keep, folder: folder.to_owned() })
+        SnapshotFolder::new(
+            cluster,
+            &SnapshotSchedule { interval: Duration::from_secs(3_600), keep, dir: folder.to_owned() },
+        )
     }
 
     fn names(folder: &Path) -> Vec<String> {

@@ -1,57 +1,62 @@
-//! Valid hypervisors, and the mistakes that people make with them.
+//! Tests valid hypervisor entries and common mistakes.
 
 use defib_base::yaml::YamlErrors;
 
 use super::*;
-use crate::{Config, Draft};
+use crate::{Config, ParsedConfig};
 
-const PINS: &str = "AA:BB:CC:DD:EE:FF:00:11:22:33:44:55:66:77:88:99:aa:bb:cc:dd:ee:ff:00:11:22:33:44:55:66:77:88:99";
+const FINGERPRINT: &str =
+    "AA:BB:CC:DD:EE:FF:00:11:22:33:44:55:66:77:88:99:aa:bb:cc:dd:ee:ff:00:11:22:33:44:55:66:77:88:99";
 const SECRET: &str = "11111111-2222-3333-4444-555555555555";
 
 /// A configuration with these keys of one hypervisor, and these lines in a cluster.
-fn text(proxmox: &str, cluster: &str) -> String {
+fn config_yaml(proxmox: &str, cluster: &str) -> String {
     format!(
         "hypervisors:\n  rack1:\n    proxmox: {{ {proxmox} }}\nclusters:\n  - name: prod\n{cluster}\n    \
          nodes: [{{ name: cp1, address: 192.0.2.1 }}]\n"
     )
 }
 
-const GOOD: &str =
+const VALID_KEYS: &str =
     "endpoints: [https://pve1.example], token-id: defib@pve!watch, token-secret-file: secret, ca-file: ca.pem";
 
-fn read(text: &str) -> Result<Config, YamlErrors> {
-    Draft::new(Path::new("/etc/defib/defib.yaml"), text).end()
+fn parse_config(text: &str) -> Result<Config, YamlErrors> {
+    ParsedConfig::new(Path::new("/etc/defib/defib.yaml"), text).finish()
 }
 
 /// Every problem as `line:column: text`.
-fn problems(text: &str) -> Vec<String> {
-    let YamlErrors(problems) = read(text).unwrap_err();
+fn error_lines(text: &str) -> Vec<String> {
+    let YamlErrors(problems) = parse_config(text).unwrap_err();
     problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.message)).collect()
 }
 
 #[test]
-fn a_hypervisor_is_read_and_its_clusters_have_it() {
+fn parses_hypervisor_and_assigns_it_to_clusters() {
     let endpoints = "https://PVE1.example, https://192.0.2.12:443/, \"https://[2001:db8::1]:8007\", \"https://[::1]\"";
     let act = "act: { token-id: defib@pve!act, token-secret-file: /run/secrets/act }";
-    let keys = GOOD
+    let keys = VALID_KEYS
         .replace("https://pve1.example", endpoints)
-        .replace("ca-file: ca.pem", &format!("fingerprints: [\"{PINS}\"]"));
-    let config = read(&text(&format!("{keys}, {act}"), "    hypervisor: rack1")).unwrap();
+        .replace("ca-file: ca.pem", &format!("fingerprints: [\"{FINGERPRINT}\"]"));
+    let config = parse_config(&config_yaml(&format!("{keys}, {act}"), "    hypervisor: rack1")).unwrap();
     let hypervisor = config.clusters[0].hypervisor.as_ref().unwrap();
     assert_eq!((config.hypervisors.as_slice(), hypervisor.name.as_str()), ([hypervisor.clone()].as_slice(), "rack1"));
-    let Proxmox { endpoints, watch, act, trust } = &hypervisor.proxmox;
-    let shown: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
-    assert_eq!(shown, ["pve1.example:8006", "192.0.2.12:443", "[2001:db8::1]:8007", "[::1]:8006"]);
+    let ProxmoxConfig { endpoints, read_token: watch, write_token: act, trust } = &hypervisor.proxmox;
+    let rendered: Vec<String> = endpoints.iter().map(ToString::to_string).collect();
+    assert_eq!(rendered, ["pve1.example:8006", "192.0.2.12:443", "[2001:db8::1]:8007", "[::1]:8006"]);
     assert_eq!((watch.id.as_str(), watch.secret_file.as_path()), ("defib@pve!watch", Path::new("/etc/defib/secret")));
     assert_eq!(act.as_ref().unwrap().secret_file, Path::new("/run/secrets/act"));
-    let Trust::Fingerprints(listed) = trust else { panic!("{trust:?}") };
+    let ProxmoxTrust::Fingerprints(listed) = trust else { panic!("{trust:?}") };
     assert_eq!((listed.len(), listed[0][0], listed[0][31]), (1, 0xaa, 0x99));
-    assert_eq!(read(&text(GOOD, "")).unwrap().clusters[0].hypervisor, None, "who does not name it has none");
+    assert_eq!(
+        parse_config(&config_yaml(VALID_KEYS, "")).unwrap().clusters[0].hypervisor,
+        None,
+        "who does not name it has none"
+    );
 }
 
 #[test]
-fn every_mistake_is_found_at_once_with_its_place() {
-    let found = problems(
+fn reports_all_errors_with_positions() {
+    let errors = error_lines(
         "\
 hypervisors:
   rack1:
@@ -73,7 +78,7 @@ clusters:
 ",
     );
     assert_eq!(
-        found,
+        errors,
         [
             "4:7: proxmox has neither ca-file nor fingerprints: defib must know which certificates to accept",
             "4:19: endpoint \"http://pve1.example:8006\" is without TLS, which Proxmox does not serve: write https://",
@@ -96,37 +101,38 @@ clusters:
 }
 
 #[test]
-fn a_fingerprint_is_a_sha256_and_the_way_to_it_is_told() {
-    let with = |fingerprint: &str| GOOD.replace("ca-file: ca.pem", &format!("fingerprints: [\"{fingerprint}\"]"));
-    let sha1 = PINS.get(..59).unwrap();
-    for (fingerprint, why) in
+fn requires_sha256_fingerprint_and_shows_how_to_get_it() {
+    let with_fingerprint =
+        |fingerprint: &str| VALID_KEYS.replace("ca-file: ca.pem", &format!("fingerprints: [\"{fingerprint}\"]"));
+    let sha1 = FINGERPRINT.get(..59).unwrap();
+    for (fingerprint, reason) in
         [(sha1, "is a SHA-1; defib needs the SHA-256"), ("AABB", "is not a SHA-256"), ("+A:BB", "is not")]
     {
-        let found = problems(&text(&with(fingerprint), ""));
-        assert!(found.len() == 1 && found[0].contains(why) && found[0].contains("openssl x509"), "{found:?}");
+        let errors = error_lines(&config_yaml(&with_fingerprint(fingerprint), ""));
+        assert!(errors.len() == 1 && errors[0].contains(reason) && errors[0].contains("openssl x509"), "{errors:?}");
     }
-    assert!(read(&text(&with(PINS), "")).is_ok());
+    assert!(parse_config(&config_yaml(&with_fingerprint(FINGERPRINT), "")).is_ok());
 }
 
 #[test]
-fn a_secret_in_the_file_is_told_and_not_shown() {
+fn reports_inline_secret_without_printing_it() {
     let keys = [
-        GOOD.replace("token-secret-file: secret", &format!("token-secret-file: {SECRET}")),
-        GOOD.replace("token-secret-file: secret", &format!("token-secret: {SECRET}")),
-        GOOD.replace("!watch", &format!("!watch={SECRET}")),
-        format!("{GOOD}, act: {{ token-id: defib@pve!act, secret: {SECRET} }}"),
+        VALID_KEYS.replace("token-secret-file: secret", &format!("token-secret-file: {SECRET}")),
+        VALID_KEYS.replace("token-secret-file: secret", &format!("token-secret: {SECRET}")),
+        VALID_KEYS.replace("!watch", &format!("!watch={SECRET}")),
+        format!("{VALID_KEYS}, act: {{ token-id: defib@pve!act, secret: {SECRET} }}"),
     ];
     for keys in keys {
-        let shown = read(&text(&keys, "    hypervisor: rack1")).unwrap_err().to_string();
-        assert!(shown.contains("line 3: a token's secret stands in this file"), "{shown}");
-        assert!(!shown.contains("11111111"), "{shown}");
+        let rendered = parse_config(&config_yaml(&keys, "    hypervisor: rack1")).unwrap_err().to_string();
+        assert!(rendered.contains("line 3: a token's secret stands in this file"), "{rendered}");
+        assert!(!rendered.contains("11111111"), "{rendered}");
     }
-    let file = GOOD.replace("token-secret-file: secret", &format!("token-secret-file: /run/{SECRET}"));
-    assert!(read(&text(&file, "")).is_ok(), "a file may be called so");
+    let file = VALID_KEYS.replace("token-secret-file: secret", &format!("token-secret-file: /run/{SECRET}"));
+    assert!(parse_config(&config_yaml(&file, "")).is_ok(), "a file may be called so");
 }
 
 #[test]
-fn a_cluster_names_a_hypervisor_that_there_is() {
-    let found = problems("clusters: [{ name: a, hypervisor: rack1, nodes: [{ name: n, address: 192.0.2.1 }] }]");
-    assert_eq!(found, ["1:35: hypervisor \"rack1\" does not exist; write it under \"hypervisors\""]);
+fn rejects_unknown_hypervisor() {
+    let errors = error_lines("clusters: [{ name: a, hypervisor: rack1, nodes: [{ name: n, address: 192.0.2.1 }] }]");
+    assert_eq!(errors, ["1:35: hypervisor \"rack1\" does not exist; write it under \"hypervisors\""]);
 }

@@ -1,11 +1,11 @@
-//! Playbooks as people write them → playbooks as the engine knows them.
+//! Parses playbook YAML into the engine's playbooks.
 //!
-//! Shipped playbooks are embedded in the program. A file in the operator's folder adds a playbook, or replaces the
-//! shipped playbook of the same name. Every name in them is a rule, a check or an action that exists, and every
-//! duration and count is within limits. All mistakes in all files are found at once. Left out: what a playbook does
+//! Built-in playbooks are embedded in the binary. A file in the operator's directory adds a playbook, or replaces the
+//! built-in playbook of the same name. Every name must refer to an existing rule, check or action, and every duration
+//! and count must be within limits. All errors in all files are reported at once. Does not cover what a playbook does
 //! (`engine`).
 
-mod proven;
+mod proofs;
 mod read;
 mod schema;
 mod set;
@@ -21,13 +21,13 @@ use defib_engine::action::ActionClass;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::playbook::Playbook;
 
-pub use read::too_short;
-pub use read::{misfits, outdated, parse, set};
-pub use schema::schema;
-pub use set::preferred;
+pub use read::verify_timeout_error;
+pub use read::{deprecation_warning, lint_playbook, override_setting, parse_playbook};
+pub use schema::playbook_schema;
+pub use set::superseded_by;
 
-/// The shipped playbooks by name. [`load`] sorts them; among equals, this order counts.
-pub const SHIPPED: &[(&str, &str)] = &[
+/// The built-in playbooks by name. [`load_playbooks`] sorts them; this order breaks ties.
+pub const BUILTIN_PLAYBOOKS: &[(&str, &str)] = &[
     ("start-kubelet", include_str!("../../../playbooks/start-kubelet.yaml")),
     ("unwedge-kubelet", include_str!("../../../playbooks/unwedge-kubelet.yaml")),
     ("restart-kubelet", include_str!("../../../playbooks/restart-kubelet.yaml")),
@@ -49,131 +49,138 @@ pub const SHIPPED: &[(&str, &str)] = &[
     ("quorum-lost", include_str!("../../../playbooks/quorum-lost.yaml")),
 ];
 
-/// The text of the shipped playbook with this name.
+/// Returns the YAML of the built-in playbook with this name.
 #[must_use]
-pub fn shipped(name: &str) -> Option<&'static str> {
-    SHIPPED.iter().find(|(shipped, _)| *shipped == name).map(|(_, text)| *text)
+pub fn builtin_text(name: &str) -> Option<&'static str> {
+    BUILTIN_PLAYBOOKS.iter().find(|(builtin, _)| *builtin == name).map(|(_, text)| *text)
 }
 
-/// What a shipped playbook does, in a sentence: the first paragraph of its file.
+/// Returns a one-sentence summary of a built-in playbook: the first paragraph of its file.
 #[must_use]
-pub fn purpose(name: &str) -> Option<String> {
-    let lines: Vec<&str> = shipped(name)?.lines().map_while(|line| line.strip_prefix("# ")).collect();
+pub fn builtin_summary(name: &str) -> Option<String> {
+    let lines: Vec<&str> = builtin_text(name)?.lines().map_while(|line| line.strip_prefix("# ")).collect();
     Some(lines.join(" "))
 }
 
-/// The greatest number of files in a folder.
-const FILES_MAX: usize = 64;
-/// Of the other entries of a folder, so many are looked at, and so many are named.
-const ENTRIES_MAX: usize = 1_000;
-const NAMED_MAX: usize = 8;
-/// The greatest size of a file in bytes.
-const BYTES_MAX: u64 = 256 * 1024;
+/// The maximum number of playbook files in a directory.
+const MAX_FILES: usize = 64;
+/// How many directory entries are scanned for skipped files. `MAX_SKIPPED_LISTED` limits how many the warning lists.
+const MAX_ENTRIES_SCANNED: usize = 1_000;
+const MAX_SKIPPED_LISTED: usize = 8;
+/// The maximum size of a playbook file.
+const MAX_FILE_BYTES: u64 = 256 * 1024;
 
-/// One playbook with its source.
+/// A playbook with its source location.
 #[derive(Clone, Debug)]
-pub struct Sheet {
-    /// The playbook.
+pub struct PlaybookSource {
     pub playbook: Playbook,
-    /// Its file. The file of a shipped playbook is named `shipped/NAME.yaml`, and is embedded in the program.
+    /// The source file. For a built-in playbook, which is embedded in the binary, this is `shipped/NAME.yaml`.
     pub file: PathBuf,
-    /// The place of its `when`.
-    finding: SourcePosition,
-    /// The place of its `on-failure`.
-    on_failure: SourcePosition,
+    /// The position of the key `when`.
+    when_position: SourcePosition,
+    /// The position of the key `on-failure`.
+    on_failure_position: SourcePosition,
 }
 
-impl Sheet {
-    /// Whether it is embedded in the program.
+impl PlaybookSource {
+    /// Returns whether the playbook is embedded in the binary.
     #[must_use]
-    pub fn is_shipped(&self) -> bool {
-        self.file.starts_with("shipped") && is_shipped(&self.playbook)
+    pub fn is_builtin(&self) -> bool {
+        self.file.starts_with("shipped") && is_builtin(&self.playbook)
     }
 }
 
-fn is_shipped(playbook: &Playbook) -> bool {
-    shipped(&playbook.name) == Some(&playbook.source)
+fn is_builtin(playbook: &Playbook) -> bool {
+    builtin_text(&playbook.name) == Some(&playbook.source)
 }
 
-/// Loads the shipped playbooks (name, text) and those of the folder. A file in the folder replaces the shipped playbook
-/// of the same name. Files that end in `.yaml` or `.yml`, in any case, and do not begin with a dot are read. See
-/// [`skipped`] for the others.
+/// Loads the built-in playbooks (name, text) and those in the directory. A file replaces the built-in playbook of the
+/// same name. Reads files that end in `.yaml` or `.yml`, case-insensitively, and do not begin with a dot. See
+/// [`skipped_files_warning`] for the others.
 ///
-/// The result is in the order in which playbooks are considered: the gentler class first; in a class those for an
-/// outage first; then those for the lowest layer. Playbooks that change nothing are last. Equals keep the order of the
-/// shipped ones, followed by the folder's others by file name.
+/// The result is in evaluation order: the less disruptive class first; within a class, those for an outage; then those
+/// for the lowest layer. Read-only playbooks come last. Ties keep the order of the built-in playbooks, followed by the
+/// directory's other playbooks by file name.
 ///
 /// # Errors
-/// Everything that is wrong in every file, and between them: at most 64 files of 256 KiB each.
-pub fn load(shipped: &[(&str, &str)], folder: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
-    let files = folder.map_or_else(|| Ok(Vec::new()), files)?;
-    Ok(sheets(shipped, false, &files)?.into_iter().map(|sheet| sheet.playbook).collect())
+/// All errors within and between the files. At most 64 files of 256 KiB each are allowed.
+pub fn load_playbooks(builtin: &[(&str, &str)], dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
+    let files = dir.map_or_else(|| Ok(Vec::new()), list_playbook_files)?;
+    Ok(parse_sources(builtin, false, &files)?.into_iter().map(|source| source.playbook).collect())
 }
 
-/// The same with the playbooks of a recording instead of the shipped ones. They were in force, so today's stricter lint
-/// does not refuse them.
+/// Like [`load_playbooks`], with the playbooks of a recording instead of the built-in ones. They were in effect when
+/// recorded, so the current, stricter lint does not reject them.
 ///
 /// # Errors
-/// As [`load`].
-pub fn load_recorded(recorded: &[(&str, &str)], folder: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
-    let files = folder.map_or_else(|| Ok(Vec::new()), files)?;
-    Ok(sheets(recorded, true, &files)?.into_iter().map(|sheet| sheet.playbook).collect())
+/// As [`load_playbooks`].
+pub fn load_recorded(recorded: &[(&str, &str)], dir: Option<&Path>) -> Result<Vec<Playbook>, YamlErrors> {
+    let files = dir.map_or_else(|| Ok(Vec::new()), list_playbook_files)?;
+    Ok(parse_sources(recorded, true, &files)?.into_iter().map(|source| source.playbook).collect())
 }
 
-/// The same, with the source of each playbook. A folder in `places` stands for the files in it.
+/// Like [`load_playbooks`], with the source of each playbook. A directory in `paths` is expanded to its files.
 ///
 /// # Errors
-/// As [`load`].
-pub fn load_sheets(shipped: &[(&str, &str)], places: &[&Path]) -> Result<Vec<Sheet>, YamlErrors> {
-    let mut all = Vec::new();
-    for place in places {
-        if place.is_dir() {
-            all.extend(files(place)?);
+/// As [`load_playbooks`].
+pub fn load_sources(builtin: &[(&str, &str)], paths: &[&Path]) -> Result<Vec<PlaybookSource>, YamlErrors> {
+    let mut all_files = Vec::new();
+    for path in paths {
+        if path.is_dir() {
+            all_files.extend(list_playbook_files(path)?);
         } else {
-            all.push((*place).to_owned());
+            all_files.push((*path).to_owned());
         }
     }
-    sheets(shipped, false, &all)
+    parse_sources(builtin, false, &all_files)
 }
 
-fn sheets(shipped: &[(&str, &str)], recorded: bool, files: &[PathBuf]) -> Result<Vec<Sheet>, YamlErrors> {
+fn parse_sources(
+    builtin: &[(&str, &str)],
+    recorded: bool,
+    files: &[PathBuf],
+) -> Result<Vec<PlaybookSource>, YamlErrors> {
     let mut problems = Vec::new();
-    let mut keep = |result: Result<Sheet, YamlErrors>| result.map_err(|found| problems.extend(found.0)).ok();
-    let mut sheets: Vec<Sheet> = Vec::new();
-    for (name, text) in shipped {
-        sheets.extend(keep(read::sheet(Path::new(&format!("shipped/{name}.yaml")), text, recorded)));
+    let mut collect_errors =
+        |result: Result<PlaybookSource, YamlErrors>| result.map_err(|errors| problems.extend(errors.0)).ok();
+    let mut sources: Vec<PlaybookSource> = Vec::new();
+    for (name, text) in builtin {
+        sources.extend(collect_errors(read::parse_source(Path::new(&format!("shipped/{name}.yaml")), text, recorded)));
     }
-    let mut own: BTreeMap<String, PathBuf> = BTreeMap::new();
+    let mut custom: BTreeMap<String, PathBuf> = BTreeMap::new();
     for file in files {
-        let Some(sheet) = keep(yaml::read_text(file, BYTES_MAX).and_then(|text| read::sheet(file, &text, false)))
-        else {
+        let Some(source) = collect_errors(
+            yaml::read_text(file, MAX_FILE_BYTES).and_then(|text| read::parse_source(file, &text, false)),
+        ) else {
             continue;
         };
-        let name = sheet.playbook.name.clone();
-        if let Some(other) = own.get(&name) {
-            let text = format!("playbook {name} is in {} already", other.display());
-            keep(Err(YamlErrors(vec![YamlError::for_file(file, text)])));
+        let name = source.playbook.name.clone();
+        if let Some(existing) = custom.get(&name) {
+            let text = format!("playbook {name} is in {} already", existing.display());
+            collect_errors(Err(YamlErrors(vec![YamlError::for_file(file, text)])));
             continue;
         }
-        own.insert(name.clone(), file.clone());
-        match sheets.iter_mut().find(|other| other.playbook.name == name) {
-            Some(replaced) => *replaced = sheet,
-            None => sheets.push(sheet),
+        custom.insert(name.clone(), file.clone());
+        match sources.iter_mut().find(|existing| existing.playbook.name == name) {
+            Some(replaced) => *replaced = source,
+            None => sources.push(source),
         }
     }
-    // If a playbook could not be read, another playbook may name it. So a missing name is no mistake then.
-    let whole = problems.is_empty();
-    // A shipped playbook steps back for a rival (`preferred`), and recorded ones were in force together.
-    let steps_back = |sheet: &Sheet| is_shipped(&sheet.playbook) || recorded && !own.contains_key(&sheet.playbook.name);
-    problems.extend(set::problems(&sheets, whole, steps_back));
-    sheets.sort_by_key(|sheet| order(&sheet.playbook));
-    if problems.is_empty() { Ok(sheets) } else { Err(YamlErrors(problems)) }
+    // A reference may point to a playbook that failed to parse, so unknown names are errors only if all files parsed.
+    let all_parsed = problems.is_empty();
+    // A built-in playbook yields to a competing one (`preferred`), and recorded playbooks were in effect together.
+    let yields = |source: &PlaybookSource| {
+        is_builtin(&source.playbook) || recorded && !custom.contains_key(&source.playbook.name)
+    };
+    problems.extend(set::lint_set(&sources, all_parsed, yields));
+    sources.sort_by_key(|source| priority_key(&source.playbook));
+    if problems.is_empty() { Ok(sources) } else { Err(YamlErrors(problems)) }
 }
 
-/// The order if several playbooks could run. The gentler action comes first. Findings that hurt service come before
-/// risks. Then the deeper layer comes first, because its repair also helps the layers above. Playbooks that change
-/// nothing come last, so that they never delay a repair.
-fn order(playbook: &Playbook) -> (bool, ActionClass, u8, StackLayer) {
+/// The order if several playbooks could run. The less disruptive action comes first. Findings that affect service come
+/// before risks. Then the lower layer comes first, because its repair also helps the layers above. Read-only playbooks
+/// come last, so that they never delay a repair.
+fn priority_key(playbook: &Playbook) -> (bool, ActionClass, u8, StackLayer) {
     let finding = playbook.trigger.finding;
     let severity = match finding.class {
         Severity::Outage | Severity::Degraded(_) => 0,
@@ -183,17 +190,19 @@ fn order(playbook: &Playbook) -> (bool, ActionClass, u8, StackLayer) {
     (playbook.is_read_only(), playbook.class(), severity, finding.layer())
 }
 
-/// A warning about everything in the folder that is not read as a playbook; none if all of it is read.
+/// Returns a warning about directory entries that are not loaded as playbooks, or `None` if there are none.
 #[must_use]
-pub fn skipped(folder: &Path) -> Option<String> {
-    let entries = std::fs::read_dir(folder).ok()?.flatten().take(ENTRIES_MAX).map(|entry| entry.path());
-    let mut others: Vec<PathBuf> = entries.filter(|path| !is_hidden(path) && !is_playbook(path)).collect();
-    others.sort();
-    let names = others.iter().take(NAMED_MAX).filter_map(|path| path.file_name());
+pub fn skipped_files_warning(dir: &Path) -> Option<String> {
+    let entries = std::fs::read_dir(dir).ok()?.flatten().take(MAX_ENTRIES_SCANNED).map(|entry| entry.path());
+    let mut ignored: Vec<PathBuf> = entries.filter(|path| !is_hidden(path) && !is_playbook_file(path)).collect();
+    ignored.sort();
+    let names = ignored.iter().take(MAX_SKIPPED_LISTED).filter_map(|path| path.file_name());
     let mut names: Vec<String> = names.map(|name| name.to_string_lossy().into_owned()).collect();
-    names.extend((others.len() > NAMED_MAX).then(|| format!("and {} more", others.len() - NAMED_MAX)));
+    names.extend(
+        (ignored.len() > MAX_SKIPPED_LISTED).then(|| format!("and {} more", ignored.len() - MAX_SKIPPED_LISTED)),
+    );
     let rule = "The name of a playbook ends with .yaml or .yml, and it lies in that folder itself";
-    (!names.is_empty()).then(|| format!("not read in {}: {}. {rule}", folder.display(), names.join(", ")))
+    (!names.is_empty()).then(|| format!("not read in {}: {}. {rule}", dir.display(), names.join(", ")))
 }
 
 /// Editors, git and Kubernetes keep their own files under such names.
@@ -201,23 +210,23 @@ fn is_hidden(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }
 
-fn is_playbook(path: &Path) -> bool {
-    let yaml = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("yaml") || end.eq_ignore_ascii_case("yml"));
+fn is_playbook_file(path: &Path) -> bool {
+    let yaml = path.extension().is_some_and(|ext| ext.eq_ignore_ascii_case("yaml") || ext.eq_ignore_ascii_case("yml"));
     yaml && !path.is_dir()
 }
 
-/// The playbooks' files of a folder, sorted by name.
-fn files(folder: &Path) -> Result<Vec<PathBuf>, YamlErrors> {
-    let fail = |text: String| YamlErrors(vec![YamlError::for_file(folder, text)]);
+/// Returns the playbook files in a directory, sorted by name.
+fn list_playbook_files(dir: &Path) -> Result<Vec<PathBuf>, YamlErrors> {
+    let fail = |text: String| YamlErrors(vec![YamlError::for_file(dir, text)]);
     let unreadable = |error: std::io::Error| fail(format!("cannot be read: {error}"));
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(unreadable)? {
+    for entry in std::fs::read_dir(dir).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();
-        if is_hidden(&path) || !is_playbook(&path) {
+        if is_hidden(&path) || !is_playbook_file(&path) {
             continue;
         }
-        if files.len() == FILES_MAX {
-            return Err(fail(format!("holds more than {FILES_MAX} playbooks")));
+        if files.len() == MAX_FILES {
+            return Err(fail(format!("holds more than {MAX_FILES} playbooks")));
         }
         files.push(path);
     }

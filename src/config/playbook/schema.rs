@@ -1,6 +1,7 @@
-//! The JSON Schema of a playbook, made from the tables that the reader itself uses, so that the two cannot differ.
+//! The JSON Schema of a playbook, generated from the tables that the parser uses, so that the two cannot diverge.
 //!
-//! It is for editors: names, keys and shapes. `set` and `read` find mistakes that involve two keys or two files.
+//! Intended for editors, it covers names, keys and types. The `set` and `read` modules find errors that involve two
+//! keys or two files.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +11,24 @@ use defib_engine::check::{REQUIREMENTS, SafetyCheck};
 use defib_engine::diagnosis;
 use serde_json::{Value, json};
 
-use super::read::{CLEARED_MAX, KEYS, RENAMED, REQUIRE_MAX, STEPS_MAX, VETO};
+use super::read::{DEFAULT_VETO, MAX_CLEARED_FINDINGS, MAX_REQUIREMENTS, MAX_STEPS, PLAYBOOK_KEYS, RENAMED_KEY};
 
 /// The schema, as JSON Schema 2020-12.
 #[must_use]
-pub fn schema() -> Value {
+pub fn playbook_schema() -> Value {
     let findings: Vec<&str> = diagnosis::ALL_RULES.iter().map(|rule| rule.name).collect();
-    let required: Vec<&str> =
-        KEYS.into_iter().filter(|key| !["require", "limits", "veto", "verify", "on-failure"].contains(key)).collect();
+    let required: Vec<&str> = PLAYBOOK_KEYS
+        .into_iter()
+        .filter(|key| !["require", "limits", "veto", "verify", "on-failure"].contains(key))
+        .collect();
     json!({
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "A playbook of defib",
         "description": "One recovery: when it applies, what it requires, what it does, how its success is known.",
         "$defs": {
-            "name": text(NAME_PATTERN, "1 to 63 of a-z, 0-9, '.' and '-'"),
-            "duration": text(DURATION_PATTERN, "such as 20s, 5m or 1h 30m; at least 1ms, at most 30 days"),
-            "limit": text(LIMIT_PATTERN, "a count per time, such as 2 per 1h"),
+            "name": string_schema(NAME_PATTERN, "1 to 63 of a-z, 0-9, '.' and '-'"),
+            "duration": string_schema(DURATION_PATTERN, "such as 20s, 5m or 1h 30m; at least 1ms, at most 30 days"),
+            "limit": string_schema(LIMIT_PATTERN, "a count per time, such as 2 per 1h"),
             "finding": { "enum": findings, "description": "docs/reference/findings.md tells what each means" },
         },
         "type": "object",
@@ -43,37 +46,36 @@ pub fn schema() -> Value {
             "require": {
                 "description": "what must hold besides the guards, which hold always",
                 "type": "array",
-                "maxItems": REQUIRE_MAX,
-                "items": { "anyOf": REQUIREMENTS.iter().map(|check| requirement(check)).collect::<Vec<_>>() },
+                "maxItems": MAX_REQUIREMENTS,
+                "items": { "anyOf": REQUIREMENTS.iter().map(|check| requirement_schema(check)).collect::<Vec<_>>() },
             },
-            "limits": limits(),
+            "limits": limits_schema(),
             "veto": {
                 "$ref": "#/$defs/duration",
                 "description": format!(
                     "a run that nobody asked for is announced, and may be paused, for so long; {}s where a step is \
                      disruptive, else none",
-                    VETO.as_secs()
+                    DEFAULT_VETO.as_secs()
                 ),
             },
             "steps": {
                 "description": "what it does, in order; one of them at most changes something",
                 "type": "array",
                 "minItems": 1,
-                "maxItems": STEPS_MAX,
-                "items": { "anyOf": ACTION_SPECS.iter().map(step).collect::<Vec<_>>() },
+                "maxItems": MAX_STEPS,
+                "items": { "anyOf": ACTION_SPECS.iter().map(step_schema).collect::<Vec<_>>() },
             },
-            "verify": verify(),
+            "verify": verify_schema(),
             "on-failure": {
                 "$ref": "#/$defs/name",
                 "description": "notify, or the playbook that follows when the verification fails: the next level of the escalation",
             },
-            (RENAMED.0): { "$ref": "#/$defs/name", "deprecated": true, "description": "the old name of on-failure" },
+            (RENAMED_KEY.0): { "$ref": "#/$defs/name", "deprecated": true, "description": "the old name of on-failure" },
         },
     })
 }
 
-/// The value of `limits`.
-fn limits() -> Value {
+fn limits_schema() -> Value {
     json!({
         "description": "how often it may run; every limit is a sliding window over what the journal holds",
         "type": "object",
@@ -90,8 +92,7 @@ fn limits() -> Value {
     })
 }
 
-/// The value of `verify`.
-fn verify() -> Value {
+fn verify_schema() -> Value {
     json!({
         "description": "how its success is known, by what is observed after its last step ended",
         "type": "object",
@@ -105,7 +106,7 @@ fn verify() -> Value {
                     {
                         "type": "array",
                         "minItems": 1,
-                        "maxItems": CLEARED_MAX,
+                        "maxItems": MAX_CLEARED_FINDINGS,
                         "items": { "$ref": "#/$defs/finding" },
                     },
                 ],
@@ -116,48 +117,48 @@ fn verify() -> Value {
     })
 }
 
-fn text(pattern: &str, description: &str) -> Value {
+fn string_schema(pattern: &str, description: &str) -> Value {
     json!({ "type": "string", "pattern": pattern, "description": description })
 }
 
-fn requirement(check: &SafetyCheck) -> Value {
+fn requirement_schema(check: &SafetyCheck) -> Value {
     if check.takes_duration {
-        named(check.name, check.description, &json!({ "$ref": "#/$defs/duration" }))
+        single_key_schema(check.name, check.description, &json!({ "$ref": "#/$defs/duration" }))
     } else {
         json!({ "const": check.name, "description": check.description })
     }
 }
 
-fn step(form: &ActionSpec) -> Value {
-    match &form.syntax {
-        ActionSyntax::NoArgs(_) => json!({ "const": form.name, "description": form.description }),
-        ActionSyntax::WithDeadline(_) => timed(form, None),
-        ActionSyntax::WithParameter(detail) => timed(form, Some(detail)),
+fn step_schema(spec: &ActionSpec) -> Value {
+    match &spec.syntax {
+        ActionSyntax::NoArgs(_) => json!({ "const": spec.name, "description": spec.description }),
+        ActionSyntax::WithDeadline(_) => timed_step_schema(spec, None),
+        ActionSyntax::WithParameter(detail) => timed_step_schema(spec, Some(detail)),
     }
 }
 
-/// A step with a deadline, and with its second key if it has one.
-fn timed(form: &ActionSpec, word: Option<&ActionParameter>) -> Value {
+/// Returns the schema of a step with a deadline and an optional second key.
+fn timed_step_schema(spec: &ActionSpec, param: Option<&ActionParameter>) -> Value {
     let deadline = json!({ "$ref": "#/$defs/duration", "description": "how long the call may take" });
-    let word = word.map(|word| (word.key, json!({ "enum": word.allowed_values })));
+    let param = param.map(|param| (param.key, json!({ "enum": param.allowed_values })));
     let (required, properties): (Vec<_>, BTreeMap<_, _>) =
-        word.into_iter().chain([("deadline", deadline)]).map(|(key, value)| (key, (key, value))).unzip();
-    let behind = json!({
+        param.into_iter().chain([("deadline", deadline)]).map(|(key, value)| (key, (key, value))).unzip();
+    let value_schema = json!({
         "type": "object",
         "additionalProperties": false,
         "required": required,
         "properties": properties,
     });
-    named(form.name, form.description, &behind)
+    single_key_schema(spec.name, spec.description, &value_schema)
 }
 
-/// A map with the single key `name`.
-fn named(name: &str, description: &str, behind: &Value) -> Value {
+/// Returns the schema of a map with the single key `name`.
+fn single_key_schema(name: &str, description: &str, value_schema: &Value) -> Value {
     json!({
         "type": "object",
         "additionalProperties": false,
         "required": [name],
-        "properties": { name: behind },
+        "properties": { name: value_schema },
         "description": description,
     })
 }
@@ -169,92 +170,96 @@ mod tests {
     use defib_base::yaml::{YamlNode, YamlReader, YamlValue as Yaml, parse};
 
     use super::*;
-    use crate::playbook::{SHIPPED, shipped};
+    use crate::playbook::{BUILTIN_PLAYBOOKS, builtin_text};
 
-    /// The YAML as JSON. Every scalar is text, as for the reader.
-    fn json_of(node: &YamlNode) -> Value {
+    /// Converts YAML to JSON. Every scalar is a string, as it is for the parser.
+    fn to_json(node: &YamlNode) -> Value {
         match &node.value {
             Yaml::Null => Value::Null,
             Yaml::Scalar(text) => Value::String(text.clone()),
-            Yaml::List(items) => Value::Array(items.iter().map(json_of).collect()),
-            Yaml::Map(entries) => entries.iter().map(|entry| (entry.key.clone(), json_of(&entry.value))).collect(),
+            Yaml::List(items) => Value::Array(items.iter().map(to_json).collect()),
+            Yaml::Map(entries) => entries.iter().map(|entry| (entry.key.clone(), to_json(&entry.value))).collect(),
         }
     }
 
-    fn read(text: &str) -> Value {
+    fn yaml_to_json(text: &str) -> Value {
         let walk = YamlReader::new(Path::new("p.yaml"), text);
-        json_of(&parse(&walk).unwrap())
+        to_json(&parse(&walk).unwrap())
     }
 
     /// Checks a value against a schema. It supports only the keywords that the schema uses; an unknown keyword fails.
-    fn fits(value: &Value, schema: &Value, root: &Value) -> Result<(), String> {
-        for (word, says) in schema.as_object().unwrap() {
-            let sound = match word.as_str() {
+    fn validate(value: &Value, schema: &Value, root: &Value) -> Result<(), String> {
+        for (keyword, constraint) in schema.as_object().unwrap() {
+            let valid = match keyword.as_str() {
                 "$schema" | "$defs" | "title" | "description" | "deprecated" | "required" | "additionalProperties" => {
                     true
                 }
                 "$ref" => {
-                    let way = says.as_str().unwrap().trim_start_matches('#');
-                    fits(value, root.pointer(way).unwrap(), root)?;
+                    let pointer = constraint.as_str().unwrap().trim_start_matches('#');
+                    validate(value, root.pointer(pointer).unwrap(), root)?;
                     true
                 }
-                "const" => value == says,
-                "enum" => says.as_array().unwrap().contains(value),
-                "type" => match says.as_str().unwrap() {
+                "const" => value == constraint,
+                "enum" => constraint.as_array().unwrap().contains(value),
+                "type" => match constraint.as_str().unwrap() {
                     "object" => value.is_object(),
                     "array" => value.is_array(),
                     "string" => value.is_string(),
-                    other => panic!("type {other}"),
+                    unsupported => panic!("type {unsupported}"),
                 },
-                "minItems" => value.as_array().is_some_and(|items| items.len() as u64 >= says.as_u64().unwrap()),
-                "maxItems" => value.as_array().is_some_and(|items| items.len() as u64 <= says.as_u64().unwrap()),
-                "items" => value.as_array().is_some_and(|items| items.iter().all(|one| fits(one, says, root).is_ok())),
-                "anyOf" => says.as_array().unwrap().iter().any(|one| fits(value, one, root).is_ok()),
+                "minItems" => value.as_array().is_some_and(|items| items.len() as u64 >= constraint.as_u64().unwrap()),
+                "maxItems" => value.as_array().is_some_and(|items| items.len() as u64 <= constraint.as_u64().unwrap()),
+                "items" => value
+                    .as_array()
+                    .is_some_and(|items| items.iter().all(|item| validate(item, constraint, root).is_ok())),
+                "anyOf" => {
+                    constraint.as_array().unwrap().iter().any(|alternative| validate(value, alternative, root).is_ok())
+                }
                 "properties" => {
-                    let keys = says.as_object().unwrap();
+                    let keys = constraint.as_object().unwrap();
                     let Some(map) = value.as_object() else { return Err("no map".to_owned()) };
-                    let known = map.keys().all(|key| keys.contains_key(key));
-                    let whole = schema["required"]
+                    let all_known = map.keys().all(|key| keys.contains_key(key));
+                    let has_required = schema["required"]
                         .as_array()
                         .unwrap()
                         .iter()
                         .all(|key| map.contains_key(key.as_str().unwrap()));
                     for (key, value) in map {
-                        keys.get(key).map_or(Ok(()), |says| fits(value, says, root))?;
+                        keys.get(key).map_or(Ok(()), |constraint| validate(value, constraint, root))?;
                     }
-                    known && whole
+                    all_known && has_required
                 }
                 // The test has no regular expressions, so simple checks stand in for these patterns.
-                "pattern" => value.as_str().is_some_and(|text| match says.as_str().unwrap() {
+                "pattern" => value.as_str().is_some_and(|text| match constraint.as_str().unwrap() {
                     DURATION_PATTERN => humantime::parse_duration(text).is_ok(),
                     LIMIT_PATTERN => text.split_once(" per ").is_some_and(|(count, _)| count.parse::<u32>().is_ok()),
                     NAME_PATTERN => {
                         !text.is_empty() && text.len() < 64 && !text.contains(|c: char| c.is_uppercase() || c == ' ')
                     }
-                    other => panic!("pattern {other}"),
+                    unsupported => panic!("pattern {unsupported}"),
                 }),
-                other => panic!("the schema uses {other}"),
+                unsupported => panic!("the schema uses {unsupported}"),
             };
-            if !sound {
-                return Err(format!("{value} does not fit {word} {says}"));
+            if !valid {
+                return Err(format!("{value} does not fit {keyword} {constraint}"));
             }
         }
         Ok(())
     }
 
     #[test]
-    fn every_shipped_playbook_fits() {
-        let schema = schema();
-        for (name, text) in SHIPPED {
-            assert_eq!(fits(&read(text), &schema, &schema), Ok(()), "{name}");
+    fn every_builtin_playbook_matches_schema() {
+        let schema = playbook_schema();
+        for (name, text) in BUILTIN_PLAYBOOKS {
+            assert_eq!(validate(&yaml_to_json(text), &schema, &schema), Ok(()), "{name}");
             let older = text.replace("on-failure:", "otherwise:");
-            assert_eq!(fits(&read(&older), &schema, &schema), Ok(()), "{name} with the old name of a key");
+            assert_eq!(validate(&yaml_to_json(&older), &schema, &schema), Ok(()), "{name} with the old name of a key");
         }
     }
 
     #[test]
-    fn what_the_reader_refuses_for_its_shape_does_not_fit() {
-        let (schema, sound) = (schema(), shipped("restart-kubelet").unwrap());
+    fn schema_rejects_what_the_parser_rejects_structurally() {
+        let (schema, valid) = (playbook_schema(), builtin_text("restart-kubelet").unwrap());
         for (from, to) in [
             ("name: restart-kubelet", "name: Restart Kubelet"),
             ("apiserver-down, for", "apiserver-dwon, for"),
@@ -273,10 +278,10 @@ mod tests {
             ("on-failure: reboot-unrevived", "extra: 1"),
             ("limits:", "limit:"),
         ] {
-            assert!(sound.contains(from), "{from}");
-            let text = sound.replacen(from, to, 1);
-            assert!(super::super::parse(Path::new("p"), &text).is_err(), "{to}");
-            assert!(fits(&read(&text), &schema, &schema).is_err(), "{to}");
+            assert!(valid.contains(from), "{from}");
+            let text = valid.replacen(from, to, 1);
+            assert!(super::super::parse_playbook(Path::new("p"), &text).is_err(), "{to}");
+            assert!(validate(&yaml_to_json(&text), &schema, &schema).is_err(), "{to}");
         }
     }
 }

@@ -1,88 +1,92 @@
-//! Mistakes between playbooks that are each valid: an escalation that leads nowhere or in a circle, and two playbooks
-//! for one finding without an order.
+//! Errors between playbooks that are individually valid: an escalation that is dangling or circular, and two unordered
+//! playbooks for one finding.
 //!
-//! One finding has one escalation. The order of its playbooks must be written down; their names do not decide it.
-//! If a person's own playbook and a shipped one have no order, the shipped one steps back. Otherwise every new shipped
-//! playbook could stop a daemon. Playbooks that erase data are in no escalation, because only an operator may start
-//! them.
+//! Each finding has one escalation chain. The order of its playbooks must be explicit; their names do not decide it. If
+//! a custom playbook and a built-in one are unordered, the built-in one yields. Otherwise any new built-in playbook
+//! could stop a daemon. Playbooks that erase data are in no escalation, because only an operator may start them.
 
 use defib_base::yaml::{SourcePosition, YamlError, quote_value, unknown_value_message};
 use defib_engine::playbook::Playbook;
 
 use super::read::NOTIFY;
-use super::{Sheet, is_shipped};
+use super::{PlaybookSource, is_builtin};
 
-/// Everything that is wrong with the set, in its order. If the set is not `whole`, an unknown name is no mistake. Nor
-/// is a rival of a playbook that `steps_back`.
-pub(super) fn problems(sheets: &[Sheet], whole: bool, steps_back: impl Fn(&Sheet) -> bool) -> Vec<YamlError> {
-    let all = || sheets.iter().map(|sheet| &sheet.playbook);
-    let mut problems = Vec::new();
-    let mut problem = |sheet: &Sheet, place: SourcePosition, text: String| {
-        problems.push(YamlError::at(&sheet.file, &sheet.playbook.source, place, text));
+/// Returns all errors in the set, in its order. Unless `all_parsed` is set, an unknown name is not an error. Nor is a
+/// conflict with a playbook for which `yields` returns true.
+pub(super) fn lint_set(
+    sources: &[PlaybookSource],
+    all_parsed: bool,
+    yields: impl Fn(&PlaybookSource) -> bool,
+) -> Vec<YamlError> {
+    let playbooks = || sources.iter().map(|source| &source.playbook);
+    let mut errors = Vec::new();
+    let mut report = |source: &PlaybookSource, position: SourcePosition, text: String| {
+        errors.push(YamlError::at(&source.file, &source.playbook.source, position, text));
     };
-    let named = |name: &str| sheets.iter().find(|sheet| sheet.playbook.name == name);
-    for sheet in sheets {
-        let Some(on_failure) = &sheet.playbook.on_failure else { continue };
-        let Some(next) = named(on_failure) else {
-            let names: Vec<&str> = sheets.iter().map(|sheet| sheet.playbook.name.as_str()).chain([NOTIFY]).collect();
+    let find_source = |name: &str| sources.iter().find(|source| source.playbook.name == name);
+    for source in sources {
+        let Some(on_failure) = &source.playbook.on_failure else { continue };
+        let Some(next) = find_source(on_failure) else {
+            let names: Vec<&str> = sources.iter().map(|source| source.playbook.name.as_str()).chain([NOTIFY]).collect();
             let text = format!("on-failure {} {}", quote_value(on_failure), unknown_value_message(on_failure, &names));
-            if whole {
-                problem(sheet, sheet.on_failure, text);
+            if all_parsed {
+                report(source, source.on_failure_position, text);
             }
             continue;
         };
-        if let Some(text) = impossible(&sheet.playbook, &next.playbook) {
-            problem(sheet, sheet.on_failure, text);
+        if let Some(text) = escalation_error(&source.playbook, &next.playbook) {
+            report(source, source.on_failure_position, text);
         }
     }
-    for (index, sheet) in sheets.iter().enumerate() {
-        let levels = levels(all(), &sheet.playbook);
-        if levels.first().is_some_and(|first| first == levels.last().unwrap_or(first)) && levels.len() > 1 {
-            problem(sheet, sheet.on_failure, format!("an escalation in a circle: {}", levels.join(" → ")));
+    for (index, source) in sources.iter().enumerate() {
+        let chain = escalation_chain(playbooks(), &source.playbook);
+        if chain.first().is_some_and(|first| first == chain.last().unwrap_or(first)) && chain.len() > 1 {
+            report(source, source.on_failure_position, format!("an escalation in a circle: {}", chain.join(" → ")));
             continue;
         }
-        let rival = sheets
-            .iter()
-            .take(index)
-            .find(|other| !steps_back(sheet) && !steps_back(other) && rivals(all(), &sheet.playbook, &other.playbook));
-        if let Some(rival) = rival {
-            let (own, other) = (&sheet.playbook.name, &rival.playbook.name);
+        let conflicting = sources.iter().take(index).find(|candidate| {
+            !yields(source) && !yields(candidate) && conflicts_with(playbooks(), &source.playbook, &candidate.playbook)
+        });
+        if let Some(conflicting) = conflicting {
+            let (name, other_name) = (&source.playbook.name, &conflicting.playbook.name);
             let text = format!(
-                "{own} and {other} both answer {}, and nothing says which comes first; make one the other's `on-failure`, or \
-                 name this one {other} to replace it",
-                sheet.playbook.trigger.finding.name
+                "{name} and {other_name} both answer {}, and nothing says which comes first; make one the other's `on-failure`, or \
+                 name this one {other_name} to replace it",
+                source.playbook.trigger.finding.name
             );
-            problem(sheet, sheet.finding, text);
+            report(source, source.when_position, text);
         }
     }
-    problems
+    errors
 }
 
-/// The person's own playbook for which this shipped one steps back; none if it does not. defib never starts a playbook
-/// by itself that steps back.
+/// Returns the custom playbook to which this built-in one yields, if any. defib never starts a yielding playbook
+/// automatically.
 #[must_use]
-pub fn preferred<'a>(all: &'a [Playbook], playbook: &'a Playbook) -> Option<&'a Playbook> {
-    all.iter().find(|other| rivals(all.iter(), playbook, other) && !is_shipped(other) && is_shipped(playbook))
+pub fn superseded_by<'a>(playbooks: &'a [Playbook], playbook: &'a Playbook) -> Option<&'a Playbook> {
+    playbooks.iter().find(|candidate| {
+        conflicts_with(playbooks.iter(), playbook, candidate) && !is_builtin(candidate) && is_builtin(playbook)
+    })
 }
 
-/// Whether both answer one finding, and neither follows the other.
-fn rivals<'a>(all: impl Iterator<Item = &'a Playbook> + Clone, one: &'a Playbook, other: &'a Playbook) -> bool {
-    let leads = |from, to: &Playbook| levels(all.clone(), from).contains(&to.name.as_str());
-    let same = one.trigger.finding.name == other.trigger.finding.name;
-    same && !one.is_manual_only() && !other.is_manual_only() && !leads(one, other) && !leads(other, one)
+/// Returns whether both playbooks handle the same finding and neither escalates to the other.
+fn conflicts_with<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, a: &'a Playbook, b: &'a Playbook) -> bool {
+    let escalates_to = |from, to: &Playbook| escalation_chain(playbooks.clone(), from).contains(&to.name.as_str());
+    let same_finding = a.trigger.finding.name == b.trigger.finding.name;
+    same_finding && !a.is_manual_only() && !b.is_manual_only() && !escalates_to(a, b) && !escalates_to(b, a)
 }
 
-/// Why the next level could never be reached, or should not be.
-fn impossible(playbook: &Playbook, next: &Playbook) -> Option<String> {
+/// Returns an error if the next escalation level cannot or must not be reached.
+fn escalation_error(playbook: &Playbook, next: &Playbook) -> Option<String> {
     if next.is_manual_only() {
         return Some(format!("an impossible escalation: {} erases, and only a person begins it", next.name));
     }
-    let answers = next.trigger.finding.name;
-    let left: Vec<&str> = playbook.verify.cleared.iter().map(|rule| rule.name).collect();
-    if !left.contains(&answers) {
-        let left = left.join(" or ");
+    let next_finding = next.trigger.finding.name;
+    let unresolved: Vec<&str> = playbook.verify.cleared.iter().map(|rule| rule.name).collect();
+    if !unresolved.contains(&next_finding) {
+        let unresolved = unresolved.join(" or ");
         return Some(format!(
-            "an impossible escalation: where {} fails, {left} is still open, and {} answers {answers}",
+            "an impossible escalation: where {} fails, {unresolved} is still open, and {} answers {next_finding}",
             playbook.name, next.name
         ));
     }
@@ -97,19 +101,19 @@ fn impossible(playbook: &Playbook, next: &Playbook) -> Option<String> {
     })
 }
 
-/// The names from this playbook upwards. In a circle, the last name is a repetition.
-fn levels<'a>(all: impl Iterator<Item = &'a Playbook> + Clone, from: &'a Playbook) -> Vec<&'a str> {
+/// Returns the names in the escalation chain that starts at `from`. In a cycle, the last name is a repetition.
+fn escalation_chain<'a>(playbooks: impl Iterator<Item = &'a Playbook> + Clone, from: &'a Playbook) -> Vec<&'a str> {
     let mut names = vec![from.name.as_str()];
-    let mut at = from;
-    while let Some(next) = at.on_failure.as_deref()
-        && let Some(playbook) = all.clone().find(|playbook| playbook.name == next)
+    let mut current = from;
+    while let Some(next) = current.on_failure.as_deref()
+        && let Some(playbook) = playbooks.clone().find(|playbook| playbook.name == next)
     {
-        let again = names.contains(&next);
+        let is_cycle = names.contains(&next);
         names.push(next);
-        if again {
+        if is_cycle {
             break;
         }
-        at = playbook;
+        current = playbook;
     }
     names
 }

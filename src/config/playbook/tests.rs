@@ -10,31 +10,33 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A shipped playbook that belongs to no escalation.
-static SOUND: LazyLock<String> =
-    LazyLock::new(|| shipped("restart-kubelet").unwrap().replace("on-failure: reboot-unrevived", "on-failure: notify"));
+/// A built-in playbook that belongs to no escalation.
+static VALID_PLAYBOOK: LazyLock<String> = LazyLock::new(|| {
+    builtin_text("restart-kubelet").unwrap().replace("on-failure: reboot-unrevived", "on-failure: notify")
+});
 
-fn problems(text: &str) -> Vec<String> {
-    let YamlErrors(problems) = parse(Path::new("p.yaml"), text).expect_err(text);
+fn error_lines(text: &str) -> Vec<String> {
+    let YamlErrors(problems) = parse_playbook(Path::new("p.yaml"), text).expect_err(text);
     problems.iter().map(|problem| format!("{}:{}: {}", problem.line, problem.column, problem.message)).collect()
 }
 
-/// The shipped playbook with one piece of text replaced.
-fn changed(from: &str, to: &str) -> String {
-    assert!(SOUND.contains(from), "{from}");
-    SOUND.replacen(from, to, 1)
+/// Returns the valid playbook with one piece of text replaced.
+fn with_replaced(from: &str, to: &str) -> String {
+    assert!(VALID_PLAYBOOK.contains(from), "{from}");
+    VALID_PLAYBOOK.replacen(from, to, 1)
 }
 
 #[test]
-fn the_shipped_playbooks_are_read() {
-    let playbooks = load(SHIPPED, None).unwrap();
-    assert_eq!(playbooks.len(), SHIPPED.len());
-    for (playbook, (name, _)) in playbooks.iter().zip(SHIPPED) {
+fn parses_builtin_playbooks() {
+    let playbooks = load_playbooks(BUILTIN_PLAYBOOKS, None).unwrap();
+    assert_eq!(playbooks.len(), BUILTIN_PLAYBOOKS.len());
+    for (playbook, (name, _)) in playbooks.iter().zip(BUILTIN_PLAYBOOKS) {
         assert_eq!(playbook.name, *name);
     }
     let kubelet = playbooks.iter().find(|playbook| playbook.name == "restart-kubelet").unwrap();
     assert_eq!((kubelet.trigger.finding.name, kubelet.trigger.open_for), ("apiserver-down", Duration::from_secs(20)));
-    let require: Vec<_> = kubelet.requirements.iter().map(|wanted| (wanted.check.name, wanted.duration)).collect();
+    let require: Vec<_> =
+        kubelet.requirements.iter().map(|requirement| (requirement.check.name, requirement.duration)).collect();
     assert_eq!(
         require,
         [
@@ -56,8 +58,8 @@ fn the_shipped_playbooks_are_read() {
 }
 
 #[test]
-fn every_mistake_is_found_at_once() {
-    let found = problems(
+fn reports_all_errors_at_once() {
+    let errors = error_lines(
         "\
 name: Restart Kubelet
 when: { finding: apiserver-dwon, for: 0s }
@@ -74,7 +76,7 @@ on-failure: Pray
 extra: 1
 ",
     );
-    let shapes = [
+    let prefixes = [
         "1:7: name \"Restart Kubelet\" is not 1 to 63",
         "2:18: finding \"apiserver-dwon\" does not exist; did you mean \"apiserver-down\"",
         "2:39: for \"0s\" is not between 1ms and 30 days",
@@ -96,203 +98,210 @@ extra: 1
         "11:13: on-failure \"Pray\" is not 1 to 63",
         "12:1: a playbook has no key \"extra\"",
     ];
-    assert_eq!(found.len(), shapes.len(), "{found:#?}");
-    for (found, shape) in found.iter().zip(shapes) {
-        assert!(found.starts_with(shape), "{found}\n{shape}");
+    assert_eq!(errors.len(), prefixes.len(), "{errors:#?}");
+    for (error, prefix) in errors.iter().zip(prefixes) {
+        assert!(error.starts_with(prefix), "{error}\n{prefix}");
     }
 }
 
 #[test]
-fn single_mistakes() {
+fn reports_individual_errors() {
     for (text, expected) in [
         (
-            changed("cooldown: 5m", "cooldown: 3m"),
+            with_replaced("cooldown: 5m", "cooldown: 3m"),
             "cooldown 3m is shorter than 3m20s, verify's within and steady-for: a run could follow one still judged",
         ),
         (
-            changed("within: 180s", "within: 36s"),
+            with_replaced("within: 180s", "within: 36s"),
             "within 36s is shorter than 43s: restart-service kubelet takes 35s to work, and apiserver-down 8s to be seen gone",
         ),
-        (changed("2 per 1h", "5 per 1h"), "per-node allows 5 runs, per-cluster only 4"),
-        (changed("2 per 1h", "-1 per 1h"), "per-node \"-1 per 1h\" is not a count per time"),
-        (changed("2 per 1h", "2 per 99y"), "is not between 1ms and 30 days"),
-        (changed("pod-settled: 5m", "{ pod-settled: 5m, nonsense: 1 }"), "each stands alone in the list"),
-        (changed("pod-settled: 5m", "[pod-settled]"), "a requirement is name or name: duration"),
-        (changed("pod-settled: 5m", "pod-settled:"), "check pod-settled needs a duration"),
-        (changed("for: 20s", "for: 20"), "for \"20\" is not a duration"),
-        (changed("for: 20s", "for: 99999999999999999999s"), "is not a duration"),
-        (changed("name: restart-kubelet\n", ""), "a playbook lacks the key \"name\""),
+        (with_replaced("2 per 1h", "5 per 1h"), "per-node allows 5 runs, per-cluster only 4"),
+        (with_replaced("2 per 1h", "-1 per 1h"), "per-node \"-1 per 1h\" is not a count per time"),
+        (with_replaced("2 per 1h", "2 per 99y"), "is not between 1ms and 30 days"),
+        (with_replaced("pod-settled: 5m", "{ pod-settled: 5m, nonsense: 1 }"), "each stands alone in the list"),
+        (with_replaced("pod-settled: 5m", "[pod-settled]"), "a requirement is name or name: duration"),
+        (with_replaced("pod-settled: 5m", "pod-settled:"), "check pod-settled needs a duration"),
+        (with_replaced("for: 20s", "for: 20"), "for \"20\" is not a duration"),
+        (with_replaced("for: 20s", "for: 99999999999999999999s"), "is not a duration"),
+        (with_replaced("name: restart-kubelet\n", ""), "a playbook lacks the key \"name\""),
         (
-            changed("  - restart-service: { service: kubelet, deadline: 60s }\n", ""),
+            with_replaced("  - restart-service: { service: kubelet, deadline: 60s }\n", ""),
             "limits is of no use: no step changes anything, so it runs once while its finding is open",
         ),
         ("name: a\nsteps: []".to_owned(), "2:8: steps is empty"),
         ("[]".to_owned(), "1:1: a playbook is a map of name"),
     ] {
-        let found = problems(&text).join("\n");
-        assert!(found.contains(expected), "{expected}\n{found}");
+        let errors = error_lines(&text).join("\n");
+        assert!(errors.contains(expected), "{expected}\n{errors}");
     }
 }
 
 #[test]
-fn a_folder_adds_and_replaces() {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("b.yaml"), changed("for: 20s", "for: 25s")).unwrap();
-    let mine = SOUND.replace("name: restart-kubelet", "name: mine").replace("apiserver-down", "apiserver-hung");
-    fs::write(folder.path().join("a.yml"), mine).unwrap();
-    fs::write(folder.path().join(".hidden.yaml"), "nonsense").unwrap();
-    fs::write(folder.path().join("notes.txt"), "nonsense").unwrap();
-    fs::create_dir(folder.path().join("old.yaml")).unwrap();
-    let playbooks = load(&[("restart-kubelet", &SOUND)], Some(folder.path())).unwrap();
+fn directory_adds_and_replaces_playbooks() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("b.yaml"), with_replaced("for: 20s", "for: 25s")).unwrap();
+    let custom =
+        VALID_PLAYBOOK.replace("name: restart-kubelet", "name: mine").replace("apiserver-down", "apiserver-hung");
+    fs::write(dir.path().join("a.yml"), custom).unwrap();
+    fs::write(dir.path().join(".hidden.yaml"), "nonsense").unwrap();
+    fs::write(dir.path().join("notes.txt"), "nonsense").unwrap();
+    fs::create_dir(dir.path().join("old.yaml")).unwrap();
+    let playbooks = load_playbooks(&[("restart-kubelet", &VALID_PLAYBOOK)], Some(dir.path())).unwrap();
     let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
     assert_eq!(names, ["restart-kubelet", "mine"]);
     assert_eq!(playbooks[0].trigger.open_for, Duration::from_secs(25));
 }
 
 #[test]
-fn a_folders_mistakes_are_found_in_every_file() {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("a.yaml"), &*SOUND).unwrap();
-    fs::write(folder.path().join("b.yaml"), &*SOUND).unwrap();
-    fs::write(folder.path().join("c.yaml"), changed("kubelet,", "etcd,")).unwrap();
-    fs::write(folder.path().join("d.yaml"), vec![b' '; 256 * 1024 + 1]).unwrap();
-    let YamlErrors(found) = load(&[("restart-kubelet", &SOUND)], Some(folder.path())).unwrap_err();
-    let texts: Vec<_> = found.iter().map(|problem| problem.message.as_str()).collect();
+fn reports_errors_in_every_file_of_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("a.yaml"), &*VALID_PLAYBOOK).unwrap();
+    fs::write(dir.path().join("b.yaml"), &*VALID_PLAYBOOK).unwrap();
+    fs::write(dir.path().join("c.yaml"), with_replaced("kubelet,", "etcd,")).unwrap();
+    fs::write(dir.path().join("d.yaml"), vec![b' '; 256 * 1024 + 1]).unwrap();
+    let YamlErrors(errors) = load_playbooks(&[("restart-kubelet", &VALID_PLAYBOOK)], Some(dir.path())).unwrap_err();
+    let texts: Vec<_> = errors.iter().map(|problem| problem.message.as_str()).collect();
     assert_eq!(texts.len(), 3, "{texts:?}");
     assert!(texts[0].starts_with("playbook restart-kubelet is in ") && texts[0].ends_with("a.yaml already"));
     assert!(texts[1].starts_with("service \"etcd\" is not one of kubelet"));
     assert_eq!(texts[2], "is larger than 256 KiB");
-    let absent = load(&[], Some(&folder.path().join("absent"))).unwrap_err();
+    let absent = load_playbooks(&[], Some(&dir.path().join("absent"))).unwrap_err();
     assert!(absent.to_string().contains("absent: cannot be read: "));
 }
 
-/// The mistakes between two playbooks. Both are made from the shipped one, each by replacing pieces of text.
-fn between(one: &[(&str, &str)], other: &[(&str, &str)]) -> String {
-    let folder = tempfile::tempdir().unwrap();
-    for (file, pieces) in [("a.yaml", one), ("b.yaml", other)] {
-        let text = pieces.iter().fold(SOUND.clone(), |text, (from, to)| {
+/// Returns the errors between two playbooks, each derived from the valid one by text replacements.
+fn errors_between(first_edits: &[(&str, &str)], second_edits: &[(&str, &str)]) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    for (file, edits) in [("a.yaml", first_edits), ("b.yaml", second_edits)] {
+        let text = edits.iter().fold(VALID_PLAYBOOK.clone(), |text, (from, to)| {
             assert!(text.contains(from), "{from}");
             text.replace(from, to)
         });
-        fs::write(folder.path().join(file), text).unwrap();
+        fs::write(dir.path().join(file), text).unwrap();
     }
-    match load(&[], Some(folder.path())) {
+    match load_playbooks(&[], Some(dir.path())) {
         Ok(_) => "nothing".to_owned(),
-        Err(problems) => problems.to_string().replace(&format!("{}/", folder.path().display()), ""),
+        Err(problems) => problems.to_string().replace(&format!("{}/", dir.path().display()), ""),
     }
 }
 
 #[test]
-fn what_erases_is_in_no_escalation_and_nobodys_rival() {
-    let replace = SHIPPED.iter().find(|(name, _)| *name == "replace-removed-member").unwrap().1;
-    let other = replace.replace("name: replace-removed-member", "name: mine");
-    let gentle = other.replace("replace-member: { deadline: 15m }", "reboot-node: { mode: default, deadline: 60s }");
-    let loaded = |texts: &[(&str, &str)]| load(texts, None).map(drop).map_err(|problems| problems.to_string());
-    assert_eq!(loaded(&[("replace-removed-member", replace), ("mine", &gentle)]), Ok(()));
-    assert_eq!(loaded(&[("replace-removed-member", replace), ("mine", &other)]), Ok(()));
-    let level = gentle.replace("on-failure: notify", "on-failure: replace-removed-member");
-    let found = loaded(&[("replace-removed-member", replace), ("mine", &level)]).unwrap_err();
-    assert!(found.contains("an impossible escalation: replace-removed-member erases"), "{found}");
+fn erasing_playbooks_neither_escalate_nor_conflict() {
+    let replace = BUILTIN_PLAYBOOKS.iter().find(|(name, _)| *name == "replace-removed-member").unwrap().1;
+    let renamed = replace.replace("name: replace-removed-member", "name: mine");
+    let reboot = renamed.replace("replace-member: { deadline: 15m }", "reboot-node: { mode: default, deadline: 60s }");
+    let try_load =
+        |texts: &[(&str, &str)]| load_playbooks(texts, None).map(drop).map_err(|problems| problems.to_string());
+    assert_eq!(try_load(&[("replace-removed-member", replace), ("mine", &reboot)]), Ok(()));
+    assert_eq!(try_load(&[("replace-removed-member", replace), ("mine", &renamed)]), Ok(()));
+    let escalating = reboot.replace("on-failure: notify", "on-failure: replace-removed-member");
+    let errors = try_load(&[("replace-removed-member", replace), ("mine", &escalating)]).unwrap_err();
+    assert!(errors.contains("an impossible escalation: replace-removed-member erases"), "{errors}");
 }
 
 #[test]
-fn escalations_and_ties() {
-    let (mine, up) = (("name: restart-kubelet", "name: mine"), ("on-failure: notify", "on-failure: mine"));
-    assert_eq!(between(&[up], &[mine]), "nothing");
-    let found = between(&[], &[mine]);
-    assert!(found.starts_with("b.yaml:"), "{found}");
-    assert!(found.contains("mine and restart-kubelet both answer apiserver-down, and nothing says which"), "{found}");
-    let found = between(&[("on-failure: notify", "on-failure: mien")], &[mine, ("apiserver-down", "apiserver-hung")]);
-    assert!(found.contains("on-failure \"mien\" does not exist; did you mean \"mine\""), "{found}");
-    let found = between(&[up], &[mine, ("on-failure: notify", "on-failure: restart-kubelet")]);
-    assert!(found.contains("an escalation in a circle: restart-kubelet → mine → restart-kubelet"), "{found}");
-    assert!(found.contains("an escalation in a circle: mine → restart-kubelet → mine"), "{found}");
-    let found = between(&[up], &[mine, ("finding: apiserver-down", "finding: apiserver-hung")]);
+fn validates_escalations_and_conflicts() {
+    let (custom, escalate) = (("name: restart-kubelet", "name: mine"), ("on-failure: notify", "on-failure: mine"));
+    assert_eq!(errors_between(&[escalate], &[custom]), "nothing");
+    let errors = errors_between(&[], &[custom]);
+    assert!(errors.starts_with("b.yaml:"), "{errors}");
+    assert!(errors.contains("mine and restart-kubelet both answer apiserver-down, and nothing says which"), "{errors}");
+    let errors =
+        errors_between(&[("on-failure: notify", "on-failure: mien")], &[custom, ("apiserver-down", "apiserver-hung")]);
+    assert!(errors.contains("on-failure \"mien\" does not exist; did you mean \"mine\""), "{errors}");
+    let errors = errors_between(&[escalate], &[custom, ("on-failure: notify", "on-failure: restart-kubelet")]);
+    assert!(errors.contains("an escalation in a circle: restart-kubelet → mine → restart-kubelet"), "{errors}");
+    assert!(errors.contains("an escalation in a circle: mine → restart-kubelet → mine"), "{errors}");
+    let errors = errors_between(&[escalate], &[custom, ("finding: apiserver-down", "finding: apiserver-hung")]);
     assert!(
-        found.contains("an impossible escalation: where restart-kubelet fails, apiserver-down is still open"),
-        "{found}"
+        errors.contains("an impossible escalation: where restart-kubelet fails, apiserver-down is still open"),
+        "{errors}"
     );
     let reboot = "reboot-node: { mode: default";
-    let (slow, cool) = (("within: 180s", "within: 10m"), ("cooldown: 5m", "cooldown: 11m"));
-    let found = between(&[up, ("restart-service: { service: kubelet", reboot), slow, cool], &[mine]);
-    assert!(found.contains("restart-kubelet is disruptive, mine only service; the gentler comes first"), "{found}");
-    let found = between(
+    let (slow, long_cooldown) = (("within: 180s", "within: 10m"), ("cooldown: 5m", "cooldown: 11m"));
+    let errors =
+        errors_between(&[escalate, ("restart-service: { service: kubelet", reboot), slow, long_cooldown], &[custom]);
+    assert!(errors.contains("restart-kubelet is disruptive, mine only service; the gentler comes first"), "{errors}");
+    let errors = errors_between(
         &[("on-failure: notify", "on-failure: restart-kubelet")],
-        &[mine, ("apiserver-down", "apiserver-hung")],
+        &[custom, ("apiserver-down", "apiserver-hung")],
     );
-    assert!(found.contains("an escalation in a circle: restart-kubelet → restart-kubelet"), "{found}");
+    assert!(errors.contains("an escalation in a circle: restart-kubelet → restart-kubelet"), "{errors}");
 }
 
 #[test]
-fn a_key_with_its_old_name_is_read_and_a_person_is_told_to_change_it() {
-    let text = shipped("restart-kubelet").unwrap();
+fn accepts_deprecated_key_with_warning() {
+    let text = builtin_text("restart-kubelet").unwrap();
     let old = text.replace("on-failure: ", "otherwise: ");
-    let (old, new) = (parse(Path::new("p"), &old).unwrap(), parse(Path::new("p"), text).unwrap());
+    let (old, new) = (parse_playbook(Path::new("p"), &old).unwrap(), parse_playbook(Path::new("p"), text).unwrap());
     assert_eq!(old.on_failure.as_deref(), Some("reboot-unrevived"));
     assert!(
         new.proof.is_sufficient() && old.proof == new.proof,
         "a copy of the older program's playbook is proven, too"
     );
-    let told = outdated(&old).unwrap();
+    let warning = deprecation_warning(&old).unwrap();
     let line = text.lines().position(|line| line.starts_with("on-failure: ")).unwrap() + 1;
-    assert!(told.starts_with(&format!("playbook restart-kubelet, line {line}: `otherwise` is now called")), "{told}");
-    assert_eq!(outdated(&new), None);
+    assert!(
+        warning.starts_with(&format!("playbook restart-kubelet, line {line}: `otherwise` is now called")),
+        "{warning}"
+    );
+    assert_eq!(deprecation_warning(&new), None);
 
-    let both = problems(&changed("on-failure: notify", "on-failure: notify\notherwise: notify"));
+    let both = error_lines(&with_replaced("on-failure: notify", "on-failure: notify\notherwise: notify"));
     assert!(both.len() == 1 && both[0].contains("a playbook has no key \"otherwise\""), "{both:?}");
 }
 
 #[test]
-fn what_was_recorded_is_read_whatever_its_figures_and_what_is_added_to_it_is_judged() {
-    let short = changed("cooldown: 5m", "cooldown: 2m");
+fn lints_added_playbooks_but_not_recorded_ones() {
+    let short = with_replaced("cooldown: 5m", "cooldown: 2m");
     let recorded = [("restart-kubelet", short.as_str())];
-    assert!(load(&recorded, None).is_err());
-    let read = load_recorded(&recorded, None).unwrap();
-    assert_eq!((read[0].name.as_str(), read[0].limits.cooldown), ("restart-kubelet", Duration::from_secs(120)));
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("mine.yaml"), &short).unwrap();
-    assert!(load_recorded(&recorded, Some(folder.path())).is_err());
+    assert!(load_playbooks(&recorded, None).is_err());
+    let loaded = load_recorded(&recorded, None).unwrap();
+    assert_eq!((loaded[0].name.as_str(), loaded[0].limits.cooldown), ("restart-kubelet", Duration::from_secs(120)));
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("mine.yaml"), &short).unwrap();
+    assert!(load_recorded(&recorded, Some(dir.path())).is_err());
 }
 
 #[test]
-fn a_folder_with_too_many_files_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
+fn rejects_directory_with_too_many_files() {
+    let dir = tempfile::tempdir().unwrap();
     for number in 0..65 {
         // Each playbook is the next level of the one before.
-        let text = changed("name: restart-kubelet", &format!("name: p{number}"));
+        let text = with_replaced("name: restart-kubelet", &format!("name: p{number}"));
         let next = if number == 64 { "notify".to_owned() } else { format!("p{}", number + 1) };
         let text = text.replace("on-failure: notify", &format!("on-failure: {next}"));
-        fs::write(folder.path().join(format!("{number}.yaml")), text).unwrap();
+        fs::write(dir.path().join(format!("{number}.yaml")), text).unwrap();
     }
-    assert!(load(&[], Some(folder.path())).unwrap_err().to_string().ends_with("holds more than 64 playbooks"));
-    fs::remove_file(folder.path().join("0.yaml")).unwrap();
-    assert_eq!(load(&[], Some(folder.path())).unwrap().len(), 64);
+    assert!(load_playbooks(&[], Some(dir.path())).unwrap_err().to_string().ends_with("holds more than 64 playbooks"));
+    fs::remove_file(dir.path().join("0.yaml")).unwrap();
+    assert_eq!(load_playbooks(&[], Some(dir.path())).unwrap().len(), 64);
 }
 
 proptest! {
     #[test]
-    fn any_text_is_read_or_refused(text in "\\PC{0,200}") {
-        drop(parse(Path::new("p"), &text).map_err(|problems| problems.to_string()));
+    fn arbitrary_text_never_panics(text in "\\PC{0,200}") {
+        drop(parse_playbook(Path::new("p"), &text).map_err(|problems| problems.to_string()));
     }
 
     #[test]
-    fn a_mutated_playbook_is_read_or_refused(at in 0..SOUND.len(), cut in 0_usize..30, put in "[ -~\n\u{e9}]{0,8}") {
-        let end = (at + cut).min(SOUND.len());
-        let text = format!("{}{put}{}", &SOUND[..at], &SOUND[end..]);
-        drop(parse(Path::new("p"), &text).map_err(|problems| problems.to_string()));
+    fn mutated_playbook_never_panics(offset in 0..VALID_PLAYBOOK.len(), removed in 0_usize..30, inserted in "[ -~\n\u{e9}]{0,8}") {
+        let end = (offset + removed).min(VALID_PLAYBOOK.len());
+        let text = format!("{}{inserted}{}", &VALID_PLAYBOOK[..offset], &VALID_PLAYBOOK[end..]);
+        drop(parse_playbook(Path::new("p"), &text).map_err(|problems| problems.to_string()));
     }
 
     #[test]
-    fn any_duration_is_read_or_refused(duration in "[0-9a-z. µ]{0,30}") {
-        drop(parse(Path::new("p"), &changed("20s", &duration)).map_err(|problems| problems.to_string()));
+    fn arbitrary_duration_never_panics(duration in "[0-9a-z. µ]{0,30}") {
+        drop(parse_playbook(Path::new("p"), &with_replaced("20s", &duration)).map_err(|problems| problems.to_string()));
     }
 }
 
 #[test]
-fn shipped_playbooks_have_an_order_and_a_recording_may_have_rivals() {
-    let playbooks = load(SHIPPED, None).unwrap();
-    assert_eq!(set::problems(&load_sheets(SHIPPED, &[]).unwrap(), true, |_| false), []);
-    assert!(playbooks.iter().all(|playbook| preferred(&playbooks, playbook).is_none()));
-    let mine = changed("name: restart-kubelet", "name: mine");
-    assert!(load_recorded(&[("restart-kubelet", &SOUND), ("mine", &mine)], None).is_ok());
+fn builtin_playbooks_are_ordered_but_recorded_ones_may_conflict() {
+    let playbooks = load_playbooks(BUILTIN_PLAYBOOKS, None).unwrap();
+    assert_eq!(set::lint_set(&load_sources(BUILTIN_PLAYBOOKS, &[]).unwrap(), true, |_| false), []);
+    assert!(playbooks.iter().all(|playbook| superseded_by(&playbooks, playbook).is_none()));
+    let custom = with_replaced("name: restart-kubelet", "name: mine");
+    assert!(load_recorded(&[("restart-kubelet", &VALID_PLAYBOOK), ("mine", &custom)], None).is_ok());
 }

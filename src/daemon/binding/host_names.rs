@@ -35,7 +35,7 @@ impl Binding {
 /// These answers as a daemon would give them to the engine, by the host names in its journal. The journal is only read.
 /// If it cannot be read, every host name counts as the first one.
 pub fn as_the_daemon_sees(config: &Config, seen: &[Observation]) -> Vec<Observation> {
-    let known = Reader::open(&config.journal).and_then(|reader| reader.machines()).unwrap_or_default();
+    let known = Reader::open(&config.journal_dir).and_then(|reader| reader.machines()).unwrap_or_default();
     let watched: Vec<Machine> = config.clusters.iter().flat_map(machines).collect();
     let (_, mut known) = heirs::follow(&known, &watched, 0);
     let mut seen = seen.to_vec();
@@ -96,7 +96,7 @@ mod tests {
 
         let folder = tempfile::tempdir().unwrap();
         let text = "clusters: [{ name: prod, nodes: [{ name: cp1, address: 192.0.2.1 }] }]";
-        let config = crate::config::Draft::new(&folder.path().join("defib.yaml"), text).end().unwrap();
+        let config = crate::config::ParsedConfig::new(&folder.path().join("defib.yaml"), text).finish().unwrap();
         let answer = |host_name: &str| {
             let who = MachineIdentity { host_name: host_name.to_owned(), ..MachineIdentity::default() };
             let (target, kind) = (ProbeTarget::Node("prod".to_owned(), "cp1".to_owned()), ProbeKind::TalosIdentity);
@@ -111,11 +111,11 @@ mod tests {
             }]
         };
         assert_eq!(as_the_daemon_sees(&config, &answer("talos-000")), answer("cp1"), "a daemon would accept it");
-        assert!(!config.journal.exists());
+        assert!(!config.journal_dir.exists());
 
         let first = |one| Machine { host_name: Some("talos-7f1".to_owned()), ..one };
         let watched = Some((0, machines(&config.clusters[0]).map(first).collect()));
-        let journal = Journal::open(&config.journal, UnixMs(0)).unwrap().journal;
+        let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
         journal.append(WriteBatch { watched, ..WriteBatch::default() }, drop);
         drop(journal);
         assert_eq!(as_the_daemon_sees(&config, &answer("talos-7f1")), answer("cp1"));

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
     use crate::clock::Clock;
     use crate::compose;
-    use crate::config::{Config, Draft};
+    use crate::config::{Config, ParsedConfig};
     use crate::daemon::kept::Kept;
     use crate::daemon::settled::settled;
     use crate::hub::Hub;
@@ -104,7 +104,8 @@ mod tests {
     impl Process {
         fn start(folder: &std::path::Path, more: &str) -> Process {
             let text = format!("clusters:\n  - {{ name: z, nodes: [{{ name: z, address: 192.0.2.9 }}] }}\n{more}");
-            let (config, clock) = (Draft::new(&folder.join("defib.yaml"), &text).end().unwrap(), Clock::start());
+            let (config, clock) =
+                (ParsedConfig::new(&folder.join("defib.yaml"), &text).finish().unwrap(), Clock::start());
             let Kept { journal, mut binding, watched, .. } = Kept::open(&config, clock).unwrap();
             let (settings, saved) = (compose::settings(&config, Vec::new()), binding.saved(clock.now()).clone());
             let hub = Arc::new(Hub::new(clock, settled(&config, &settings, None)).0);

@@ -18,7 +18,7 @@ use defib_model::vip::Way;
 use defib_model::world::{self, CLUSTER, World};
 
 fn settings() -> FleetSettings {
-    let playbooks = defib_config::playbook::load(defib_config::playbook::SHIPPED, None).unwrap();
+    let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
     world::settings(3, OperatingMode::Act, playbooks)
 }
 

@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 
-use defib_config::Node;
+use defib_config::NodeConfig;
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::status::ClusterStatus;
 use serde::Serialize;
@@ -134,10 +134,15 @@ const NOT_SHIPPED: &str = "logs-not-shipped";
 
 /// Puts the patch for Talos into the advice: for the nodes that have fallen silent, and for those of which defib has no
 /// line (`has_lines`). `to`: where the nodes reach defib's receiver.
-pub fn ship_logs(advice: &mut Vec<Advice>, nodes: &[Node], has_lines: impl Fn(&Node) -> bool, to: SocketAddr) {
+pub fn ship_logs(
+    advice: &mut Vec<Advice>,
+    nodes: &[NodeConfig],
+    has_lines: impl Fn(&NodeConfig) -> bool,
+    to: SocketAddr,
+) {
     let open = advice.extract_if(.., |one| one.finding == NOT_SHIPPED).next();
-    let is_silent = |node: &Node| open.as_ref().is_some_and(|open| open.nodes.contains(&node.name));
-    let nodes: Vec<&Node> = nodes.iter().filter(|node| is_silent(node) || !has_lines(node)).collect();
+    let is_silent = |node: &NodeConfig| open.as_ref().is_some_and(|open| open.nodes.contains(&node.name));
+    let nodes: Vec<&NodeConfig> = nodes.iter().filter(|node| is_silent(node) || !has_lines(node)).collect();
     let Some(rule) = defib_engine::diagnosis::find_rule(NOT_SHIPPED).filter(|_| !nodes.is_empty()) else { return };
     let addresses = nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
     let services =

@@ -12,7 +12,7 @@
 //! - Telegram: JSON with `"ok": true`. PagerDuty: JSON with `"status": "success"`.
 //! - A webhook may answer anything, so only a clear refusal counts.
 
-use defib_config::Kind;
+use defib_config::ReceiverKind;
 use serde_json::Value;
 
 /// Why an answer does not say that the message was accepted.
@@ -29,21 +29,21 @@ pub enum Doubt {
     Dropped,
     /// A receiver of this kind answers something else.
     #[error("it does not answer as {} does: is the address right?", .0.name())]
-    Foreign(Kind),
+    Foreign(ReceiverKind),
 }
 
 impl Doubt {
     /// The doubt about an answer that still counts as an acceptance, and gets only a warning. Programs that imitate
     /// Alertmanager or ntfy may answer a plain `ok`.
     #[must_use]
-    pub fn tolerated(kind: Kind, said: &str) -> Option<Doubt> {
-        let is_imitated = matches!(kind, Kind::Alertmanager | Kind::Ntfy);
+    pub fn tolerated(kind: ReceiverKind, said: &str) -> Option<Doubt> {
+        let is_imitated = matches!(kind, ReceiverKind::Alertmanager | ReceiverKind::Ntfy);
         (is_imitated && said.trim().eq_ignore_ascii_case("ok")).then_some(Doubt::Foreign(kind))
     }
 }
 
 /// `None`: the message was accepted. `said` is the beginning of the answer.
-pub(super) fn doubt(kind: Kind, said: &str) -> Option<Doubt> {
+pub(super) fn doubt(kind: ReceiverKind, said: &str) -> Option<Doubt> {
     let said = said.trim_start_matches('\u{feff}').trim();
     let json = serde_json::from_str::<Value>(said).ok();
     let small = said.to_ascii_lowercase();
@@ -51,16 +51,16 @@ pub(super) fn doubt(kind: Kind, said: &str) -> Option<Doubt> {
     let is_login = is_page && small.replace(['"', '\''], "").contains("type=password");
     match kind {
         _ if json.as_ref().is_some_and(reports_error) => Some(Doubt::Error),
-        Kind::Webhook | Kind::Command => is_login.then_some(Doubt::Page),
+        ReceiverKind::Webhook | ReceiverKind::Command => is_login.then_some(Doubt::Page),
         _ if is_page => Some(Doubt::Page),
         // The end of a slow answer may be missing.
-        Kind::Ntfy | Kind::Discord if said.starts_with('{') && said.contains("\"id\"") => None,
-        Kind::Alertmanager if said.is_empty() || json.is_some() => None,
-        Kind::Slack if said == "ok" => None,
-        Kind::Teams if said.is_empty() => None,
-        Kind::Slack | Kind::Telegram if json.as_ref().is_some_and(|json| json["ok"] == true) => None,
-        Kind::PagerDuty if json.as_ref().is_some_and(|json| json["status"] == "success") => None,
-        Kind::Heartbeat => said.strip_prefix("OK")?.trim_start().starts_with('(').then_some(Doubt::Dropped),
+        ReceiverKind::Ntfy | ReceiverKind::Discord if said.starts_with('{') && said.contains("\"id\"") => None,
+        ReceiverKind::Alertmanager if said.is_empty() || json.is_some() => None,
+        ReceiverKind::Slack if said == "ok" => None,
+        ReceiverKind::Teams if said.is_empty() => None,
+        ReceiverKind::Slack | ReceiverKind::Telegram if json.as_ref().is_some_and(|json| json["ok"] == true) => None,
+        ReceiverKind::PagerDuty if json.as_ref().is_some_and(|json| json["status"] == "success") => None,
+        ReceiverKind::Heartbeat => said.strip_prefix("OK")?.trim_start().starts_with('(').then_some(Doubt::Dropped),
         _ => Some(Doubt::Foreign(kind)),
     }
 }
@@ -86,17 +86,20 @@ mod tests {
     #[test]
     fn what_real_receivers_answer_is_an_acceptance() {
         for (kind, said) in [
-            (Kind::Ntfy, "{\"id\":\"hwQ2YpKdmg\",\"time\":1,\"event\":\"message\",\"message\":\"<html> error\"}\n"),
-            (Kind::Ntfy, "{\"id\":\"hwQ2YpKdmg\",\"ti"),
-            (Kind::Alertmanager, ""),
-            (Kind::Alertmanager, "{\"status\":\"success\"}"),
-            (Kind::Heartbeat, "OK"),
-            (Kind::Heartbeat, "Created"),
-            (Kind::Heartbeat, ""),
-            (Kind::Webhook, "{\"error\":null}"),
-            (Kind::Webhook, "{\"ok\":true,\"error\":\"none\"}"),
-            (Kind::Webhook, PAGE),
-            (Kind::Slack, "{\"ok\":true}"),
+            (
+                ReceiverKind::Ntfy,
+                "{\"id\":\"hwQ2YpKdmg\",\"time\":1,\"event\":\"message\",\"message\":\"<html> error\"}\n",
+            ),
+            (ReceiverKind::Ntfy, "{\"id\":\"hwQ2YpKdmg\",\"ti"),
+            (ReceiverKind::Alertmanager, ""),
+            (ReceiverKind::Alertmanager, "{\"status\":\"success\"}"),
+            (ReceiverKind::Heartbeat, "OK"),
+            (ReceiverKind::Heartbeat, "Created"),
+            (ReceiverKind::Heartbeat, ""),
+            (ReceiverKind::Webhook, "{\"error\":null}"),
+            (ReceiverKind::Webhook, "{\"ok\":true,\"error\":\"none\"}"),
+            (ReceiverKind::Webhook, PAGE),
+            (ReceiverKind::Slack, "{\"ok\":true}"),
         ] {
             assert_eq!(doubt(kind, said), None, "{kind:?}: {said}");
         }
@@ -105,20 +108,20 @@ mod tests {
     #[test]
     fn other_answers_with_a_good_status_are_none() {
         for (kind, said, expected) in [
-            (Kind::Ntfy, PAGE, Doubt::Page),
-            (Kind::Ntfy, "", Doubt::Foreign(Kind::Ntfy)),
-            (Kind::Ntfy, "{\"id\":7,\"error\":\"forbidden\"}", Doubt::Error),
-            (Kind::Alertmanager, LOGIN, Doubt::Page),
-            (Kind::Alertmanager, "OK", Doubt::Foreign(Kind::Alertmanager)),
-            (Kind::Heartbeat, "OK (not found)", Doubt::Dropped),
-            (Kind::Heartbeat, "OK (rate limited)\n", Doubt::Dropped),
-            (Kind::Webhook, "{\"ok\":false}", Doubt::Error),
-            (Kind::Webhook, LOGIN, Doubt::Page),
-            (Kind::Slack, "", Doubt::Foreign(Kind::Slack)),
-            (Kind::Discord, "", Doubt::Foreign(Kind::Discord)),
-            (Kind::Teams, "Summary or Text is required.", Doubt::Foreign(Kind::Teams)),
-            (Kind::Telegram, "{}", Doubt::Foreign(Kind::Telegram)),
-            (Kind::PagerDuty, "{\"status\":\"invalid event\"}", Doubt::Foreign(Kind::PagerDuty)),
+            (ReceiverKind::Ntfy, PAGE, Doubt::Page),
+            (ReceiverKind::Ntfy, "", Doubt::Foreign(ReceiverKind::Ntfy)),
+            (ReceiverKind::Ntfy, "{\"id\":7,\"error\":\"forbidden\"}", Doubt::Error),
+            (ReceiverKind::Alertmanager, LOGIN, Doubt::Page),
+            (ReceiverKind::Alertmanager, "OK", Doubt::Foreign(ReceiverKind::Alertmanager)),
+            (ReceiverKind::Heartbeat, "OK (not found)", Doubt::Dropped),
+            (ReceiverKind::Heartbeat, "OK (rate limited)\n", Doubt::Dropped),
+            (ReceiverKind::Webhook, "{\"ok\":false}", Doubt::Error),
+            (ReceiverKind::Webhook, LOGIN, Doubt::Page),
+            (ReceiverKind::Slack, "", Doubt::Foreign(ReceiverKind::Slack)),
+            (ReceiverKind::Discord, "", Doubt::Foreign(ReceiverKind::Discord)),
+            (ReceiverKind::Teams, "Summary or Text is required.", Doubt::Foreign(ReceiverKind::Teams)),
+            (ReceiverKind::Telegram, "{}", Doubt::Foreign(ReceiverKind::Telegram)),
+            (ReceiverKind::PagerDuty, "{\"status\":\"invalid event\"}", Doubt::Foreign(ReceiverKind::PagerDuty)),
         ] {
             assert_eq!(doubt(kind, said), Some(expected), "{kind:?}: {said}");
         }

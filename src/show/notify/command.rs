@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use defib_clusters::client::detail;
-use defib_config::{Input, Receiver};
+use defib_config::{CommandInputFormat, ReceiverConfig};
 use defib_journal::Notice;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -30,14 +30,19 @@ const SAID_WITHIN: Duration = Duration::from_millis(200);
 const WORD_BYTES_MAX: usize = 39;
 
 /// Runs the program, and returns the beginning of what it printed.
-pub(super) async fn tell(to: &Receiver, notice: &Notice, quiet: bool, link: Option<&str>) -> Result<String, SendError> {
+pub(super) async fn tell(
+    to: &ReceiverConfig,
+    notice: &Notice,
+    quiet: bool,
+    link: Option<&str>,
+) -> Result<String, SendError> {
     let json = webhook::body(notice, quiet, link);
     let text = link.map_or_else(|| notice.text.clone(), |link| format!("{}\n{LABEL}: {link}", notice.text));
     let title = &notice.title;
     let input = match to.input {
-        Input::Text => format!("{title}\n{text}\n"),
-        Input::Json => format!("{json}\n"),
-        Input::Mail => format!(
+        CommandInputFormat::Text => format!("{title}\n{text}\n"),
+        CommandInputFormat::Json => format!("{json}\n"),
+        CommandInputFormat::Mail => format!(
             "Subject: {}\nMIME-Version: 1.0\nContent-Type: text/plain; charset=utf-8\n\
              Content-Transfer-Encoding: 8bit\nAuto-Submitted: auto-generated\n\n{text}\n",
             subject(title)

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
-use defib_config::Receiver;
+use defib_config::ReceiverConfig;
 use defib_journal::Journal;
 use tokio::task::JoinSet;
 
@@ -31,7 +31,7 @@ pub(super) fn post(path: &'static str, body: String) -> Post {
 
 /// Sends signs of life to every such receiver, until it is dropped. One that stays as it is keeps its rhythm.
 pub(super) async fn follow(mut receivers: Receivers, hub: &Arc<Hub>, journal: &Weak<Journal>) {
-    let mut beating: Vec<(Receiver, JoinSet<()>)> = Vec::new();
+    let mut beating: Vec<(ReceiverConfig, JoinSet<()>)> = Vec::new();
     loop {
         let all = receivers.borrow_and_update().clone();
         beating.retain(|(to, _)| all.contains(to));
@@ -48,7 +48,7 @@ pub(super) async fn follow(mut receivers: Receivers, hub: &Arc<Hub>, journal: &W
     }
 }
 
-async fn beat(to: Receiver, hub: Arc<Hub>, journal: Weak<Journal>) {
+async fn beat(to: ReceiverConfig, hub: Arc<Hub>, journal: Weak<Journal>) {
     let mut path = START;
     let net = SubsystemHealthReporter::new(SubsystemKind::Receiver, &to.name);
     loop {

@@ -43,7 +43,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use defib_config::{Kind, Receiver};
+use defib_config::{ReceiverConfig, ReceiverKind};
 use defib_engine::time::ClockReading;
 use defib_journal::{Body, Event, Journal, Notice, Reader, RecordRow};
 use tokio::sync::watch;
@@ -64,7 +64,7 @@ const KINDS: [&str; 7] = ["notice", "delivered", "heirs", "outcome", "run", "har
 const ROWS_MAX: usize = 10_000;
 
 /// The receivers of the current configuration, and of every later one.
-pub type Receivers = watch::Receiver<Vec<Receiver>>;
+pub type Receivers = watch::Receiver<Vec<ReceiverConfig>>;
 
 /// Sends messages about what the hub shows, until it is dropped. `folder` is the journal's. A change of the receivers
 /// restarts only those that it concerns.
@@ -78,8 +78,8 @@ pub async fn run(mut receivers: Receivers, hub: Arc<Hub>, journal: Weak<Journal>
     tokio::join!(hearts, messages);
 }
 
-fn gets_messages(to: &Receiver) -> bool {
-    to.kind != Kind::Heartbeat
+fn gets_messages(to: &ReceiverConfig) -> bool {
+    to.kind != ReceiverKind::Heartbeat
 }
 
 /// Sends messages for as long as a receiver gets them.
@@ -105,7 +105,7 @@ async fn send(receivers: &mut Receivers, hub: &Arc<Hub>, journal: &Weak<Journal>
         }
         let threads = &mut threads.by_cluster;
         if changed {
-            let all: Vec<Receiver> =
+            let all: Vec<ReceiverConfig> =
                 receivers.borrow_and_update().iter().filter(|to| gets_messages(to)).cloned().collect();
             if all.is_empty() {
                 return hub.offer(&[]);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use defib_base::clock::Clock;
 use defib_base::subsystem_health::{self, SubsystemHealthReporter};
-use defib_config::{Kind, Receiver};
+use defib_config::{ReceiverConfig, ReceiverKind};
 use defib_engine::time::UnixMs;
 use defib_journal::{Body, Delivered, Journal, NewRecord, Notice, RecordRow, WriteBatch};
 use tokio::sync::{mpsc, oneshot};
@@ -42,7 +42,7 @@ pub(super) struct Outbox {
     journal: Weak<Journal>,
     clock: Clock,
     /// Each with the task that sends its messages.
-    queues: Vec<(Receiver, mpsc::Sender<Notice>, JoinSet<()>)>,
+    queues: Vec<(ReceiverConfig, mpsc::Sender<Notice>, JoinSet<()>)>,
     /// The names of the clusters.
     watched: Vec<String>,
 }
@@ -55,9 +55,9 @@ impl Outbox {
 
     /// Ends the task of each receiver that is not among these. If a cluster is no longer `watched`, that of an
     /// Alertmanager ends, too: it would send the cluster's alert again for ever.
-    pub(super) fn end_changed(&mut self, receivers: &[Receiver], watched: Vec<String>) {
+    pub(super) fn end_changed(&mut self, receivers: &[ReceiverConfig], watched: Vec<String>) {
         let one_left = self.watched.iter().any(|name| !watched.contains(name));
-        self.queues.retain(|(to, ..)| receivers.contains(to) && !(one_left && to.kind == Kind::Alertmanager));
+        self.queues.retain(|(to, ..)| receivers.contains(to) && !(one_left && to.kind == ReceiverKind::Alertmanager));
         self.watched = watched;
     }
 
@@ -65,7 +65,7 @@ impl Outbox {
     /// newest messages of outages that are not over.
     pub(super) async fn start_missing(
         &mut self,
-        receivers: &[Receiver],
+        receivers: &[ReceiverConfig],
         rows: &[RecordRow],
         open: &[Notice],
         hub: &Arc<Hub>,
@@ -82,11 +82,11 @@ impl Outbox {
             for notice in left.into_iter().flatten() {
                 let _ = queue.try_send(notice);
             }
-            let repeats = to.kind == Kind::Alertmanager;
+            let repeats = to.kind == ReceiverKind::Alertmanager;
             let open = open.iter().filter(|_| repeats).map(|one| (alert_key(one), one.clone()));
             let mut task = JoinSet::new();
             task.spawn(deliver(to.clone(), waiting, open.collect(), self.journal.clone(), self.clock));
-            if to.seen_url.is_some() {
+            if to.seen_url_file.is_some() {
                 task.spawn(seen::listen(to.clone(), Arc::clone(hub)));
             }
             self.queues.push((to.clone(), queue, task));
@@ -118,8 +118,12 @@ impl Outbox {
 }
 
 /// The messages in the form for this receiver. Alertmanager and PagerDuty keep an alert for each cluster.
-fn sent(to: &Receiver, notices: Vec<Notice>) -> Vec<Notice> {
-    if matches!(to.kind, Kind::Alertmanager | Kind::PagerDuty) { notices } else { together::joined(&notices) }
+fn sent(to: &ReceiverConfig, notices: Vec<Notice>) -> Vec<Notice> {
+    if matches!(to.kind, ReceiverKind::Alertmanager | ReceiverKind::PagerDuty) {
+        notices
+    } else {
+        together::joined(&notices)
+    }
 }
 
 /// Writes rows to the journal. Returns whether they are on the disk.
@@ -162,7 +166,7 @@ fn alert_key(notice: &Notice) -> String {
 
 /// Sends messages in order. Alertmanager gets each alert again and again until it is over.
 async fn deliver(
-    to: Receiver,
+    to: ReceiverConfig,
     mut waiting: mpsc::Receiver<Notice>,
     mut open: BTreeMap<String, Notice>,
     journal: Weak<Journal>,
@@ -180,7 +184,7 @@ async fn deliver(
                 keep(&journal, vec![delivered(&to.name, &notice.key, clock)]).await;
                 if notice.ends() {
                     open.remove(&alert_key(&notice));
-                } else if to.kind == Kind::Alertmanager {
+                } else if to.kind == ReceiverKind::Alertmanager {
                     open.insert(alert_key(&notice), notice);
                 }
             }
@@ -194,7 +198,7 @@ async fn deliver(
 }
 
 /// Sends a message until it is accepted, refused for good, probably delivered, or too old.
-async fn until_taken(to: &Receiver, notice: &Notice, net: &SubsystemHealthReporter, clock: Clock) {
+async fn until_taken(to: &ReceiverConfig, notice: &Notice, net: &SubsystemHealthReporter, clock: Clock) {
     let (mut wait, mut unfamiliar_answers) = (RETRY_AFTER, 0);
     loop {
         let now = clock.now().wall;
@@ -228,7 +232,7 @@ async fn until_taken(to: &Receiver, notice: &Notice, net: &SubsystemHealthReport
 
 /// Sends a message once. The receiver counts as broken until it accepts one.
 async fn send_once(
-    to: &Receiver,
+    to: &ReceiverConfig,
     notice: &Notice,
     net: &SubsystemHealthReporter,
     now: UnixMs,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use defib_base::secret::{self, SecretKind};
 use defib_clusters::client::{Trouble, detail};
-use defib_config::{CREDENTIALS, Kind, Receiver};
+use defib_config::{CREDENTIALS_DIR_VAR, ReceiverConfig, ReceiverKind};
 use defib_engine::time::UnixMs;
 use defib_journal::Notice;
 use thiserror::Error;
@@ -124,11 +124,11 @@ fn hint(status: u16) -> &'static str {
 
 impl SendError {
     /// The same message would get the same answer. Discord also restricts clients that keep using a deleted webhook.
-    pub(super) fn is_final(&self, kind: Kind) -> bool {
+    pub(super) fn is_final(&self, kind: ReceiverKind) -> bool {
         matches!(
             (self, kind),
             (SendError::Answered { status: 400 | 413 | 422, .. }, _)
-                | (SendError::Answered { status: 404, .. }, Kind::Discord)
+                | (SendError::Answered { status: 404, .. }, ReceiverKind::Discord)
         )
     }
 
@@ -156,42 +156,42 @@ impl SendError {
 ///
 /// # Errors
 /// [`SendError`]. The receiver may have accepted the message all the same.
-pub async fn tell(to: &Receiver, notice: &Notice, now: UnixMs) -> Result<String, SendError> {
+pub async fn tell(to: &ReceiverConfig, notice: &Notice, now: UnixMs) -> Result<String, SendError> {
     let (quiet, link) = (is_quiet(to, notice), seen::link(to, notice));
     let link = link.as_deref();
     let files = Files::of(to).await?;
     let posts = match to.kind {
-        Kind::Command => return command::tell(to, notice, quiet, link).await,
-        Kind::Webhook => vec![webhook::post(notice, quiet, link, files.secret.as_deref())],
-        Kind::Ntfy => {
+        ReceiverKind::Command => return command::tell(to, notice, quiet, link).await,
+        ReceiverKind::Webhook => vec![webhook::post(notice, quiet, link, files.secret.as_deref())],
+        ReceiverKind::Ntfy => {
             // The message matters more than its button. `seen::listen` reports a file that cannot be used.
             let topic = files.seen_url.as_deref().ok();
             vec![ntfy::post(notice, quiet, &ntfy::buttons(notice, link, topic, &to.people))]
         }
-        Kind::Alertmanager => vec![alertmanager::post(notice, now)],
-        Kind::Heartbeat => vec![heartbeat::post("/log", notice.text.clone())],
-        Kind::Slack => vec![slack::post(notice, link)],
-        Kind::Discord => vec![discord::post(notice, quiet, link)],
-        Kind::Teams => vec![teams::post(notice, link)],
-        Kind::Telegram => vec![telegram::post(notice, quiet, link, &to.chat)],
-        Kind::PagerDuty => pagerduty::posts(notice, link, files.token.as_deref().unwrap_or_default()),
+        ReceiverKind::Alertmanager => vec![alertmanager::post(notice, now)],
+        ReceiverKind::Heartbeat => vec![heartbeat::post("/log", notice.text.clone())],
+        ReceiverKind::Slack => vec![slack::post(notice, link)],
+        ReceiverKind::Discord => vec![discord::post(notice, quiet, link)],
+        ReceiverKind::Teams => vec![teams::post(notice, link)],
+        ReceiverKind::Telegram => vec![telegram::post(notice, quiet, link, &to.chat)],
+        ReceiverKind::PagerDuty => pagerduty::posts(notice, link, files.token.as_deref().unwrap_or_default()),
     };
     files.send(to, posts).await
 }
 
 /// The message makes no sound there: it comes in quiet hours, and is not urgent.
-fn is_quiet(to: &Receiver, notice: &Notice) -> bool {
-    let quiet = to.quiet.as_ref().is_some_and(|hours| hours.remaining(UnixMs(notice.at_ms)).is_some());
+fn is_quiet(to: &ReceiverConfig, notice: &Notice) -> bool {
+    let quiet = to.quiet_hours.as_ref().is_some_and(|hours| hours.remaining(UnixMs(notice.at_ms)).is_some());
     quiet && !notice.is_urgent()
 }
 
 /// Sends one request.
-pub(super) async fn send(to: &Receiver, post: Post) -> Result<String, SendError> {
+pub(super) async fn send(to: &ReceiverConfig, post: Post) -> Result<String, SendError> {
     Files::of(to).await?.send(to, vec![post]).await
 }
 
 /// The address of a receiver's second topic, and the request that reads it.
-pub(super) async fn seen_topic(to: &Receiver) -> Result<(Address, Post), SendError> {
+pub(super) async fn seen_topic(to: &ReceiverConfig) -> Result<(Address, Post), SendError> {
     let files = Files::of(to).await?;
     let authorization = files.authorization(to.kind)?;
     let mut topic = files.seen_url?;
@@ -202,7 +202,7 @@ pub(super) async fn seen_topic(to: &Receiver) -> Result<(Address, Post), SendErr
         topic.truncate(topic.find('?').unwrap_or(topic.len()));
         request.headers.push(("authorization", authorization));
     }
-    Ok((address(topic, to.ca.clone()).await?, request))
+    Ok((address(topic, to.ca_file.clone()).await?, request))
 }
 
 /// The first lines of a receiver's files.
@@ -215,15 +215,15 @@ struct Files {
 }
 
 impl Files {
-    async fn of(to: &Receiver) -> Result<Files, SendError> {
+    async fn of(to: &ReceiverConfig) -> Result<Files, SendError> {
         let to = to.clone();
         from_disk(move || {
             let read = |file: Option<PathBuf>, key, used| file.map(|file| line(&file, key, used)).transpose();
-            let seen_url = read(to.seen_url, "seen-url-file", SecretKind::Text).map(Option::unwrap_or_default);
+            let seen_url = read(to.seen_url_file, "seen-url-file", SecretKind::Text).map(Option::unwrap_or_default);
             Ok(Files {
-                url: read(to.url, "url-file", SecretKind::Text)?.unwrap_or_default(),
-                secret: to.secret.as_deref().map(signing_secret).transpose()?,
-                token: read(to.token, "token-file", SecretKind::Token)?,
+                url: read(to.url_file, "url-file", SecretKind::Text)?.unwrap_or_default(),
+                secret: to.secret_file.as_deref().map(signing_secret).transpose()?,
+                token: read(to.token_file, "token-file", SecretKind::Token)?,
                 seen_url: seen_url.and_then(|url| topic_fault(&url).map_or(Ok(url), Err)),
             })
         })
@@ -231,7 +231,7 @@ impl Files {
     }
 
     /// The value of the header `Authorization`.
-    fn authorization(&self, kind: Kind) -> Result<Option<String>, SendError> {
+    fn authorization(&self, kind: ReceiverKind) -> Result<Option<String>, SendError> {
         match (Login::of(&self.url), self.token.as_ref().filter(|_| has_bearer_token(kind))) {
             (Some(_), Some(_)) => Err(SendError::PasswordAndToken),
             (Some(login), None) => Ok(Some(format!("Basic {}", login.encoded))),
@@ -240,14 +240,14 @@ impl Files {
     }
 
     /// Sends the requests in order, up to the first one that is not accepted. Returns the last answer.
-    async fn send(&self, to: &Receiver, posts: Vec<Post>) -> Result<String, SendError> {
+    async fn send(&self, to: &ReceiverConfig, posts: Vec<Post>) -> Result<String, SendError> {
         let base = match to.kind {
-            Kind::Alertmanager => alertmanager::base(&self.url),
-            Kind::Discord => discord::base(&self.url),
-            Kind::Telegram => telegram::base(&self.url),
+            ReceiverKind::Alertmanager => alertmanager::base(&self.url),
+            ReceiverKind::Discord => discord::base(&self.url),
+            ReceiverKind::Telegram => telegram::base(&self.url),
             _ => self.url.clone(),
         };
-        let address = address(base, to.ca.clone()).await?;
+        let address = address(base, to.ca_file.clone()).await?;
         let authorization = self.authorization(to.kind)?;
         let mut said = String::new();
         for mut post in posts {
@@ -278,8 +278,8 @@ impl Files {
 }
 
 /// PagerDuty's token is in the body.
-fn has_bearer_token(kind: Kind) -> bool {
-    kind != Kind::PagerDuty
+fn has_bearer_token(kind: ReceiverKind) -> bool {
+    kind != ReceiverKind::PagerDuty
 }
 
 async fn address(url: String, ca: Option<PathBuf>) -> Result<Address, SendError> {
@@ -308,8 +308,8 @@ pub fn program_fault(program: &Path) -> Option<SendError> {
 
 /// What is wrong with the address of a receiver. Nothing is sent.
 #[must_use]
-pub fn address_fault(to: &Receiver, address: &str) -> Option<SendError> {
-    let has_both = Login::of(address).is_some() && to.token.is_some() && has_bearer_token(to.kind);
+pub fn address_fault(to: &ReceiverConfig, address: &str) -> Option<SendError> {
+    let has_both = Login::of(address).is_some() && to.token_file.is_some() && has_bearer_token(to.kind);
     http::parts(address).err().or_else(|| has_both.then_some(SendError::PasswordAndToken))
 }
 
@@ -346,7 +346,7 @@ fn line(file: &Path, key: &'static str, used: SecretKind) -> Result<String, Send
 }
 
 fn check_available(file: &Path, key: &'static str) -> Result<(), SendError> {
-    if file.starts_with(CREDENTIALS) {
+    if file.starts_with(CREDENTIALS_DIR_VAR) {
         let why = "systemd hands it to the service alone. `defib notify test --help` shows the way".to_owned();
         return Err(SendError::File { key, why });
     }

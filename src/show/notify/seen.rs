@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use defib_base::sanitize::escape_invisible;
-use defib_config::Receiver;
+use defib_config::ReceiverConfig;
 use defib_journal::Notice;
 use ring::hmac::{HMAC_SHA256, Key, sign};
 use ring::rand::SystemRandom;
@@ -56,8 +56,8 @@ pub(super) fn offered(notice: &Notice) -> Option<&str> {
 }
 
 /// The link with which somebody takes the outage, if a proxy leads to the dashboard.
-pub(super) fn link(to: &Receiver, notice: &Notice) -> Option<String> {
-    Some(format!("https://{}{PATH}{}", to.proxy.as_ref()?, offered(notice)?))
+pub(super) fn link(to: &ReceiverConfig, notice: &Notice) -> Option<String> {
+    Some(format!("https://{}{PATH}{}", to.proxy_host.as_ref()?, offered(notice)?))
 }
 
 /// A name that somebody gave, without anything that could be a mention, a link or markup; `None` if nothing is left.
@@ -91,7 +91,7 @@ struct Line {
 }
 
 /// Reads a receiver's second topic whenever somebody can take an outage, until it is dropped.
-pub(super) async fn listen(to: Receiver, hub: Arc<Hub>) {
+pub(super) async fn listen(to: ReceiverConfig, hub: Arc<Hub>) {
     let until = async |open: bool| {
         while hub.awaits_somebody() != open {
             sleep(LOOK_EVERY).await;
@@ -109,7 +109,7 @@ pub(super) async fn listen(to: Receiver, hub: Arc<Hub>) {
 }
 
 /// Subscribes again and again. `since` is the id of the newest message.
-async fn subscribe(to: &Receiver, hub: &Hub, since: &mut String) {
+async fn subscribe(to: &ReceiverConfig, hub: &Hub, since: &mut String) {
     let mut wait = AGAIN_AFTER;
     loop {
         let (began, query) = (Instant::now(), format!("since={since}"));
@@ -136,7 +136,7 @@ async fn subscribe(to: &Receiver, hub: &Hub, since: &mut String) {
     }
 }
 
-async fn follow(to: &Receiver, query: String, take: impl FnMut(&[u8])) -> Result<(), SendError> {
+async fn follow(to: &ReceiverConfig, query: String, take: impl FnMut(&[u8])) -> Result<(), SendError> {
     let (address, mut request) = seen_topic(to).await?;
     request.query = query;
     address.follow(request, take).await
@@ -146,7 +146,7 @@ async fn follow(to: &Receiver, query: String, take: impl FnMut(&[u8])) -> Result
 ///
 /// # Errors
 /// Why defib would not notice the button.
-pub async fn try_topic(to: &Receiver) -> Result<(), SendError> {
+pub async fn try_topic(to: &ReceiverConfig) -> Result<(), SendError> {
     let mut foreign = false;
     let take = |line: &[u8]| foreign |= serde_json::from_slice::<Line>(line).is_err();
     follow(to, "poll=1&since=1m".to_owned(), take).await?;

@@ -30,7 +30,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib_config::MetricsListen;
+use defib_config::MetricsListenerConfig;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -66,7 +66,7 @@ pub struct Listening {
     /// Who may act.
     pub door: Arc<Door>,
     /// Where other hosts read the metrics; none: nowhere.
-    pub metrics_listen: Option<MetricsListen>,
+    pub metrics_listen: Option<MetricsListenerConfig>,
 }
 
 impl Listening {

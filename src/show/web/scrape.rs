@@ -10,7 +10,7 @@ use defib_base::listener::bind_with_retry;
 use defib_base::sanitize::format_error_chain;
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
 use defib_clusters::keys::{self, Keys};
-use defib_config::MetricsListen;
+use defib_config::MetricsListenerConfig;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Request, StatusCode};
@@ -25,7 +25,7 @@ use super::{Answer, HEADER_WITHIN, guard, speak, take, text};
 
 /// The state of this listener.
 struct Scrape {
-    listen: MetricsListen,
+    listen: MetricsListenerConfig,
     programs: Arc<Programs>,
     /// Its files are read on these threads.
     workers: Workers,
@@ -34,7 +34,7 @@ struct Scrape {
 }
 
 /// Serves until it is dropped.
-pub async fn serve_metrics(listen: MetricsListen, programs: Arc<Programs>) {
+pub async fn serve_metrics(listen: MetricsListenerConfig, programs: Arc<Programs>) {
     let address = listen.address;
     let net = SubsystemHealthReporter::new(SubsystemKind::MetricsListen, &address.to_string());
     let failed = |error| {

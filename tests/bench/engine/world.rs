@@ -32,7 +32,7 @@ pub(crate) fn now(at: MonotonicTime) -> ClockReading {
 
 /// The clusters' world and the engine before anything was seen, with the shipped playbooks.
 pub(crate) fn begin() -> Result<(World, FleetEngine), defib::yaml::YamlErrors> {
-    let settings = settings(CLUSTERS, defib::playbook::load(defib::playbook::SHIPPED, None)?);
+    let settings = settings(CLUSTERS, defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None)?);
     Ok((World::of(&settings), FleetEngine::restore(&settings, &SavedState::default(), now(MonotonicTime(0)))))
 }
 

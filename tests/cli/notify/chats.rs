@@ -9,9 +9,9 @@ use crate::read;
 
 /// Sends a message to every receiver of the stage.
 fn tell(stage: &Stage, notice: &Notice) {
-    let config = defib::config::read_without_clusters(&stage.path("defib.yaml")).unwrap();
+    let config = defib::config::load_config_without_clusters(&stage.path("defib.yaml")).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    for to in &config.notify {
+    for to in &config.receivers {
         runtime
             .block_on(defib::notify::tell(to, notice, now()))
             .unwrap_or_else(|error| panic!("{}: {error:?}", to.name));

@@ -64,7 +64,8 @@ impl Stage {
             server.address
         );
         let management = KubeconfigUser { kubeconfig: written(folder.path(), "kubeconfig", &text), context: None };
-        let place = defib_config::ClusterApi { management, namespace: "default".to_owned(), name: "prod".to_owned() };
+        let place =
+            defib_config::ClusterApiConfig { management, namespace: "default".to_owned(), name: "prod".to_owned() };
         Stage { client: Management::new(&place), asked, _server: server, _folder: folder }
     }
 

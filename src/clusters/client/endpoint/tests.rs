@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use defib_config::Draft;
+use defib_config::ParsedConfig;
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -49,15 +49,15 @@ impl Fixture {
         .await
     }
 
-    fn cluster(keys: &str, apiserver_port: u16) -> Cluster {
+    fn cluster(keys: &str, apiserver_port: u16) -> ClusterConfig {
         let text = format!(
             "clusters:\n  - {{ name: a, nodes: [{{ name: n, address: 127.0.0.2 }}], \
              ports: {{ apiserver: {apiserver_port} }}, {keys} }}\n"
         );
-        Draft::new(std::path::Path::new("defib.yaml"), &text).end().unwrap().clusters.remove(0)
+        ParsedConfig::new(std::path::Path::new("defib.yaml"), &text).finish().unwrap().clusters.remove(0)
     }
 
-    fn endpoint(&self, cluster: &Cluster) -> ControlPlaneEndpoint {
+    fn endpoint(&self, cluster: &ClusterConfig) -> ControlPlaneEndpoint {
         let credential = Kept::new(Files::new(&self.authority.credential(self.folder.path())));
         ControlPlaneEndpoint::new(cluster, Some(Arc::new(credential))).unwrap()
     }
@@ -123,7 +123,7 @@ async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publi
     let apiserver = fixture.serve(1, dead_port, false).await;
     let mut cluster = Fixture::cluster("arm: []", apiserver.address.port());
     cluster.nodes[0].address = apiserver.address.ip();
-    cluster.vip = Some(Vip { has_default_port: true, ..apiserver.address.into() });
+    cluster.vip = Some(VipConfig { has_default_port: true, ..apiserver.address.into() });
     let endpoint = fixture.endpoint(&cluster);
     for _ in 0..2 {
         assert_eq!(

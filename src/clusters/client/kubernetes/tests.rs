@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use defib_config::Credential;
+use defib_config::PemFilePaths;
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::RootCertStore;
@@ -57,9 +57,9 @@ impl World {
         (params.signed_by(&key, &self.authority).unwrap(), key)
     }
 
-    pub(crate) fn credential(&self) -> Credential {
+    pub(crate) fn credential(&self) -> PemFilePaths {
         let file = |name| self.folder.path().join(name);
-        Credential { ca: file("ca.pem"), certificate: file("certificate.pem"), key: file("key.pem") }
+        PemFilePaths { ca: file("ca.pem"), certificate: file("certificate.pem"), key: file("key.pem") }
     }
 
     fn client(&self, address: SocketAddr) -> Kubernetes {
@@ -71,7 +71,7 @@ impl World {
         let text = format!(
             "clusters: [{{ name: a, vip: \"{address}\", vip-provider: talos, nodes: [{{ name: n, address: 127.0.0.2 }}] }}]"
         );
-        let config = defib_config::Draft::new(std::path::Path::new("defib.yaml"), &text).end().unwrap();
+        let config = defib_config::ParsedConfig::new(std::path::Path::new("defib.yaml"), &text).finish().unwrap();
         let credential = Arc::new(Kept::new(Files::new(&self.credential())));
         ControlPlaneEndpoint::new(&config.clusters[0], Some(credential)).unwrap()
     }

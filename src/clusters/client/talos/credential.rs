@@ -175,7 +175,7 @@ fn said<'n>(walk: &YamlReader<'_>, map: &'n YamlNode, what: &str, key: &str) -> 
 
 #[cfg(test)]
 mod tests {
-    use defib_config::Talos;
+    use defib_config::TalosCredential;
 
     use super::*;
     use crate::client::credential::Credential;
@@ -200,7 +200,7 @@ mod tests {
     fn asked(text: &str, context: Option<&str>) -> Result<(), String> {
         let folder = tempfile::tempdir().unwrap();
         let talosconfig = written(folder.path(), "talosconfig", text);
-        let credential = Credential::new(&Talos { talosconfig, context: context.map(ToOwned::to_owned) });
+        let credential = Credential::new(&TalosCredential { talosconfig, context: context.map(ToOwned::to_owned) });
         credential.client_config().map(drop).map_err(|error| error.to_string())
     }
 
@@ -227,7 +227,7 @@ mod tests {
     fn whom_the_file_names_is_told_once_it_was_read() {
         let folder = tempfile::tempdir().unwrap();
         let talosconfig = written(folder.path(), "talosconfig", &sound(&Authority::new()));
-        let credential = Credential::new(&Talos { talosconfig, context: None });
+        let credential = Credential::new(&TalosCredential { talosconfig, context: None });
         assert_eq!(credential.holds(), Holds::default());
         credential.client_config().unwrap();
         assert_eq!(credential.holds().endpoints, ["192.0.2.1"]);
@@ -248,7 +248,7 @@ mod tests {
 
     #[test]
     fn a_missing_file_is_named() {
-        let talos = Talos { talosconfig: "absent/talosconfig".into(), context: None };
+        let talos = TalosCredential { talosconfig: "absent/talosconfig".into(), context: None };
         let error = Credential::new(&talos).client_config().unwrap_err();
         assert_eq!(error.to_string(), "cannot read absent/talosconfig");
     }

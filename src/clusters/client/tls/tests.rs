@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::client::testing::{Authority, LOOPBACK, written};
 
-fn error(credential: &Credential) -> String {
+fn error(credential: &PemFilePaths) -> String {
     let error = Files::new(credential).client_config().unwrap_err();
     match super::super::Trouble::own_side(&error) {
         super::super::Trouble::Unknown(why) => why.to_string(),
@@ -20,34 +20,34 @@ fn every_error_names_its_file() {
     let good = authority.credential(folder.path());
     Files::new(&good).client_config().unwrap();
 
-    let missing = Credential { key: folder.path().join("absent.key"), ..good.clone() };
+    let missing = PemFilePaths { key: folder.path().join("absent.key"), ..good.clone() };
     let said = error(&missing);
     assert!(said.contains("absent.key") && said.contains("No such file"), "{said}");
 
     let noise = written(folder.path(), "noise.pem", "not at all");
-    let said = error(&Credential { ca: noise, ..good.clone() });
+    let said = error(&PemFilePaths { ca: noise, ..good.clone() });
     assert!(said.contains("noise.pem is not PEM"), "{said}");
 
-    let said = error(&Credential { ca: good.key.clone(), ..good.clone() });
+    let said = error(&PemFilePaths { ca: good.key.clone(), ..good.clone() });
     assert!(said.contains("client.key holds no certificate, only PRIVATE KEY"), "{said}");
 
-    let said = error(&Credential { key: good.certificate.clone(), ..good.clone() });
+    let said = error(&PemFilePaths { key: good.certificate.clone(), ..good.clone() });
     assert!(said.contains("client.crt holds no private key, only CERTIFICATE"), "{said}");
 
     let cut: String = authority.pem.chars().take(authority.pem.len() / 2).collect();
-    let said = error(&Credential { ca: written(folder.path(), "cut.pem", &cut), ..good.clone() });
+    let said = error(&PemFilePaths { ca: written(folder.path(), "cut.pem", &cut), ..good.clone() });
     assert!(said.contains("cut.pem holds broken PEM"), "{said}");
 
     let empty = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    let said = error(&Credential { ca: written(folder.path(), "empty.pem", empty), ..good.clone() });
+    let said = error(&PemFilePaths { ca: written(folder.path(), "empty.pem", empty), ..good.clone() });
     assert!(said.contains("empty.pem holds a certificate that cannot be understood"), "{said}");
 
     let (_, other_key) = authority.issue(LOOPBACK, 2100);
-    let said = error(&Credential { key: written(folder.path(), "other.key", &other_key), ..good.clone() });
+    let said = error(&PemFilePaths { key: written(folder.path(), "other.key", &other_key), ..good.clone() });
     assert!(said.contains("the key in") && said.contains("other.key"), "{said}");
 
     let (old, old_key) = authority.issue(LOOPBACK, 2021);
-    let old = Credential {
+    let old = PemFilePaths {
         certificate: written(folder.path(), "old.crt", &old),
         key: written(folder.path(), "old.key", &old_key),
         ..good.clone()
@@ -56,7 +56,7 @@ fn every_error_names_its_file() {
     assert!(said.contains("old.crt expired at 2021-12-31T00:00:00Z"), "{said}");
 
     let large = written(folder.path(), "large.pem", &"#".repeat(2 * 1024 * 1024));
-    let said = error(&Credential { ca: large, ..good });
+    let said = error(&PemFilePaths { ca: large, ..good });
     assert!(said.contains("large.pem is larger than 1024 KiB"), "{said}");
 }
 
@@ -96,11 +96,11 @@ impl Bench {
     }
 
     /// The credential of `key`, with a certificate that openssl makes for it.
-    fn credential(&self, key: &str) -> Credential {
+    fn credential(&self, key: &str) -> PemFilePaths {
         self.openssl(&format!("req -x509 -new -key {key} -passin pass:x -subj /CN=defib -days 9 -out {key}.crt"));
         let path = |name: &str| self.0.path().join(name);
         let certificate = path(&format!("{key}.crt"));
-        Credential { ca: certificate.clone(), certificate, key: path(key) }
+        PemFilePaths { ca: certificate.clone(), certificate, key: path(key) }
     }
 
     fn text(&self, name: &str) -> String {
@@ -158,14 +158,14 @@ fn what_belongs_together_is_found_among_all_that_a_file_holds() {
         files.client_config().unwrap();
         files.holds().not_after
     };
-    let good = Credential {
+    let good = PemFilePaths {
         ca: bench.written("ca", &authority.pem),
         certificate: bench.written("crt", &certificate),
         key: bench.written("key", &key),
     };
     let wanted = leaf(&Files::new(&good));
     let bundle = bench.written("bundle", &format!("{}{old_key}{certificate}{key}", authority.pem));
-    let all = Credential { ca: good.ca.clone(), certificate: bundle.clone(), key: bundle };
+    let all = PemFilePaths { ca: good.ca.clone(), certificate: bundle.clone(), key: bundle };
     assert_eq!(leaf(&Files::new(&all)), wanted, "the authority stands first, and an old key");
 }
 
@@ -180,7 +180,7 @@ fn a_certificate_without_extensions_serves() {
     let own = bench.credential("own.key");
     bench.openssl("req -new -key own.key -subj /CN=defib -out own.csr");
     bench.openssl("x509 -req -in own.csr -CA own.key.crt -CAkey own.key -CAcreateserial -days 9 -out plain.crt");
-    let plain = Credential { certificate: bench.0.path().join("plain.crt"), ..own };
+    let plain = PemFilePaths { certificate: bench.0.path().join("plain.crt"), ..own };
     let faults = Files::new(&plain).faults();
     assert!(faults.is_empty(), "{faults:?}");
 }

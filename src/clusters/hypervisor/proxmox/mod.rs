@@ -95,7 +95,11 @@ impl Driver for Datacenter {
         self.nodes().retain(|_, of| of != cluster);
     }
 
-    fn missing_privileges<'a>(&'a self, configured: &'a config::Hypervisor, vms: &'a [u64]) -> Answer<'a, Vec<String>> {
+    fn missing_privileges<'a>(
+        &'a self,
+        configured: &'a config::HypervisorConfig,
+        vms: &'a [u64],
+    ) -> Answer<'a, Vec<String>> {
         Box::pin(privileges::missing(&self.client, configured, vms))
     }
 }

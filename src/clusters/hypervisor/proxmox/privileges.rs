@@ -13,17 +13,17 @@ use crate::client::Trouble;
 const WITHIN: Duration = Duration::from_secs(10);
 
 /// A sentence for each. If Proxmox does not answer, or refuses a token, a finding reports it.
-pub(super) async fn missing(client: &Proxmox, configured: &config::Hypervisor, vms: &[u64]) -> Vec<String> {
+pub(super) async fn missing(client: &Proxmox, configured: &config::HypervisorConfig, vms: &[u64]) -> Vec<String> {
     let Ok((watch, act)) = client.rights(AwakeInstant::now() + WITHIN).await else { return Vec::new() };
-    let config::Hypervisor { name, proxmox } = configured;
+    let config::HypervisorConfig { name, proxmox } = configured;
     let sentence = |token: &str, lacks: Vec<&str>, path: &str| {
         let lacks = lacks.join(" and ");
         (!lacks.is_empty()).then(|| {
             format!("the token {token} for {name} lacks {lacks} on {path}. `defib credentials proxmox` prints the commands that add it")
         })
     };
-    let mut all = Vec::from_iter(sentence(&proxmox.watch.id, watch.lacks(WATCH, "/"), "/"));
-    for (token, act) in proxmox.act.iter().zip(&act) {
+    let mut all = Vec::from_iter(sentence(&proxmox.read_token.id, watch.lacks(WATCH, "/"), "/"));
+    for (token, act) in proxmox.write_token.iter().zip(&act) {
         match act {
             Ok(act) => {
                 let paths = vms.iter().map(|id| format!("/vms/{id}"));

@@ -20,7 +20,7 @@ use std::time::Duration;
 use defib_base::kubeconfig::MAX_BYTES;
 use defib_base::sanitize::format_error_chain;
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
-use defib_config::{Cluster, Kubeconfig, Kubernetes};
+use defib_config::{ClusterConfig, FallbackKubeconfig, KubernetesCredential};
 use defib_engine::observation::NodeName;
 use defib_engine::route::ApiRoute;
 use tokio::sync::watch;
@@ -82,20 +82,21 @@ enum Goal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Keeper {
     cluster: String,
-    kubeconfig: Kubeconfig,
+    kubeconfig: FallbackKubeconfig,
     lifeline: Option<SocketAddr>,
-    vip: Option<defib_config::Vip>,
+    vip: Option<defib_config::VipConfig>,
     nodes: Vec<(NodeName, SocketAddr)>,
     /// Where to find the CA for a kubeconfig without a source.
-    authority: Option<Kubernetes>,
+    authority: Option<KubernetesCredential>,
 }
 
 impl Keeper {
     /// `None` if the cluster has no kubeconfig to write.
-    pub(super) fn new(cluster: &Cluster) -> Option<Keeper> {
-        let lifeline = cluster.lifeline.as_ref()?;
-        let node =
-            |node: &defib_config::Node| (node.name.clone(), SocketAddr::new(node.address, cluster.ports.apiserver));
+    pub(super) fn new(cluster: &ClusterConfig) -> Option<Keeper> {
+        let lifeline = cluster.api_fallback.as_ref()?;
+        let node = |node: &defib_config::NodeConfig| {
+            (node.name.clone(), SocketAddr::new(node.address, cluster.ports.apiserver))
+        };
         Some(Keeper {
             cluster: cluster.name.clone(),
             kubeconfig: lifeline.kubeconfig.clone()?,
@@ -140,7 +141,7 @@ impl Keeper {
         if let Some(address) = self.lifeline {
             return Goal::There(address, "through the lifeline, which leads to a ready API server".to_owned());
         }
-        let usual = self.vip.is_some() || self.kubeconfig.from.is_some();
+        let usual = self.vip.is_some() || self.kubeconfig.source.is_some();
         if usual && !route.direct {
             return Goal::AsConfigured;
         }
@@ -161,10 +162,10 @@ impl Keeper {
     /// What is copied into the file, and a warning about it.
     fn origin(&self) -> Result<(Origin, Option<KubeconfigError>), KubeconfigError> {
         let bare = || Origin::bare(&self.cluster, self.vip.as_ref(), &self.nodes, self.authority.as_ref());
-        let Some(from) = &self.kubeconfig.from else { return Ok((bare()?, None)) };
+        let Some(from) = &self.kubeconfig.source else { return Ok((bare()?, None)) };
         let origin = Origin::read(from, self.kubeconfig.context.as_deref())?;
         let address = origin.host().and_then(|host| host.parse::<IpAddr>().ok()).map(|address| address.to_canonical());
-        let vip = self.vip.as_ref().and_then(defib_config::Vip::socket);
+        let vip = self.vip.as_ref().and_then(defib_config::VipConfig::socket_addr);
         let mut own = self.nodes.iter().map(|(_, node)| *node).chain(vip).chain(self.lifeline);
         if own.any(|own| Some(own.ip()) == address) {
             return Ok((origin, None));
@@ -203,13 +204,13 @@ impl Keeper {
 
 /// The problem with the source of the written kubeconfig; `None` if it is valid, or if none is named.
 #[must_use]
-pub fn fault(cluster: &Cluster) -> Option<KubeconfigError> {
-    let keeper = Keeper::new(cluster).filter(|keeper| keeper.kubeconfig.from.is_some())?;
+pub fn fault(cluster: &ClusterConfig) -> Option<KubeconfigError> {
+    let keeper = Keeper::new(cluster).filter(|keeper| keeper.kubeconfig.source.is_some())?;
     keeper.origin().map_or_else(Some, |(_, warning)| warning)
 }
 
 /// Why the kubeconfig could not be written, as far as that shows without writing; `None` if nothing shows.
 #[must_use]
-pub fn obstacle(cluster: &Cluster) -> Option<KubeconfigError> {
-    file::obstacle(&cluster.lifeline.as_ref()?.kubeconfig.as_ref()?.file)
+pub fn obstacle(cluster: &ClusterConfig) -> Option<KubeconfigError> {
+    file::obstacle(&cluster.api_fallback.as_ref()?.kubeconfig.as_ref()?.file)
 }

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use defib_base::kubeconfig::resolve_context;
 use defib_base::pem;
 use defib_base::yaml::{self, YamlError, YamlErrors, YamlNode, YamlReader};
-use defib_config::Kubernetes;
+use defib_config::KubernetesCredential;
 use defib_engine::observation::NodeName;
 
 use super::text::{self, Item, Map};
@@ -64,9 +64,9 @@ impl Origin {
     /// A cluster without a user. Its server is the VIP or the first node.
     pub(super) fn bare(
         name: &str,
-        vip: Option<&defib_config::Vip>,
+        vip: Option<&defib_config::VipConfig>,
         nodes: &[(NodeName, SocketAddr)],
-        authority: Option<&Kubernetes>,
+        authority: Option<&KubernetesCredential>,
     ) -> Result<Origin, KubeconfigError> {
         let usual = vip.map(ToString::to_string).or_else(|| nodes.first().map(|(_, address)| address.to_string()));
         let mut origin = Origin {
@@ -78,8 +78,8 @@ impl Origin {
             user: None,
         };
         match authority {
-            Some(Kubernetes::Pem(credential)) => origin.embed(&credential.ca)?,
-            Some(Kubernetes::Kubeconfig(user)) => {
+            Some(KubernetesCredential::Pem(credential)) => origin.embed(&credential.ca)?,
+            Some(KubernetesCredential::Kubeconfig(user)) => {
                 let other = Origin::read(&user.kubeconfig, user.context.as_deref())?;
                 origin.settings.extend(other.settings.into_iter().filter(|(key, _)| key == AUTHORITY_DATA));
             }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use defib_config::{Credential, Lifeline, Node, Ports};
+use defib_config::{ApiFallbackConfig, NodeConfig, NodePorts, PemFilePaths};
 
 use super::*;
 use crate::client::testing::Authority;
@@ -36,7 +36,7 @@ users:
 /// A folder with `admin.conf` and its CA.
 struct Desk {
     folder: tempfile::TempDir,
-    cluster: Cluster,
+    cluster: ClusterConfig,
 }
 
 impl Desk {
@@ -46,26 +46,31 @@ impl Desk {
         std::fs::create_dir(path("pki")).unwrap();
         std::fs::write(path("pki/ca.crt"), "the authority").unwrap();
         std::fs::write(path("admin.conf"), ADMIN).unwrap();
-        let node = |number: u8| Node { name: format!("cp{number}"), address: [192, 0, 2, number].into(), vm: None };
-        let kubeconfig =
-            Kubeconfig { file: path("out"), from: Some(path("admin.conf")), context: None, server_name: None };
-        let cluster = Cluster {
+        let node =
+            |number: u8| NodeConfig { name: format!("cp{number}"), address: [192, 0, 2, number].into(), vm_id: None };
+        let kubeconfig = FallbackKubeconfig {
+            file: path("out"),
+            source: Some(path("admin.conf")),
+            context: None,
+            server_name: None,
+        };
+        let cluster = ClusterConfig {
             name: "prod".to_owned(),
             vip: Some("192.0.2.100:6443".parse::<SocketAddr>().unwrap().into()),
             nodes: vec![node(1), node(2)],
-            ports: Ports { apiserver: 6443, etcd: 2379, talos: 50000 },
-            kubernetes: Some(Credential { ca: path("pki/ca.crt"), certificate: "c".into(), key: "k".into() }.into()),
+            ports: NodePorts { apiserver: 6443, etcd: 2379, talos: 50000 },
+            kubernetes: Some(PemFilePaths { ca: path("pki/ca.crt"), certificate: "c".into(), key: "k".into() }.into()),
             etcd: None,
             etcd_metrics: None,
             talos: None,
             hypervisor: None,
-            arm: Vec::new(),
-            arm_unproven: Vec::new(),
+            allowed_playbooks: Vec::new(),
+            allowed_unproven: Vec::new(),
             snapshots: None,
             maintenance: Vec::new(),
             thresholds: defib_engine::threshold::ThresholdOverrides::default(),
-            lifeline: Some(Lifeline { listen: None, connections: 1, kubeconfig: Some(kubeconfig) }),
-            logs: None,
+            api_fallback: Some(ApiFallbackConfig { listen: None, max_connections: 1, kubeconfig: Some(kubeconfig) }),
+            logs_dir: None,
             cluster_api: None,
             owner: None,
             runbook: None,
@@ -73,8 +78,8 @@ impl Desk {
         Desk { folder, cluster }
     }
 
-    fn kubeconfig(&mut self) -> &mut Kubeconfig {
-        self.cluster.lifeline.as_mut().and_then(|lifeline| lifeline.kubeconfig.as_mut()).unwrap()
+    fn kubeconfig(&mut self) -> &mut FallbackKubeconfig {
+        self.cluster.api_fallback.as_mut().and_then(|lifeline| lifeline.kubeconfig.as_mut()).unwrap()
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -148,7 +153,7 @@ fn while_the_address_is_well_people_go_where_they_always_went() {
 #[test]
 fn through_the_lifeline_whatever_the_route() {
     let mut desk = Desk::new();
-    desk.cluster.lifeline.as_mut().unwrap().listen = Some("127.0.0.1:16443".parse().unwrap());
+    desk.cluster.api_fallback.as_mut().unwrap().listen = Some("127.0.0.1:16443".parse().unwrap());
     let (one, other) = (desk.write(&route(false, &["cp2"])).unwrap(), desk.write(&route(true, &["cp1"])).unwrap());
     assert_eq!(one, other);
     assert!(one.contains("server: \"https://127.0.0.1:16443\"\n    tls-server-name: \"192.0.2.100\""), "{one}");
@@ -160,7 +165,7 @@ fn through_the_lifeline_whatever_the_route() {
 #[test]
 fn without_a_kubeconfig_to_take_over_there_is_no_user() {
     let mut desk = Desk::new();
-    desk.kubeconfig().from = None;
+    desk.kubeconfig().source = None;
     let text = desk.write(&route(true, &["cp1"])).unwrap();
     assert!(text.contains("users: []") && text.contains("cluster: prod") && !text.contains("user: "), "{text}");
     assert!(text.contains("server: \"https://192.0.2.1:6443\"\n    tls-server-name: \"192.0.2.100\""), "{text}");
@@ -202,7 +207,7 @@ fn a_proxy_is_not_asked_for_what_is_on_this_machine() {
         straight.contains("proxy-url: \"socks5://127.0.0.1:1080\""),
         "a node is reached as the address was: {straight}"
     );
-    desk.cluster.lifeline.as_mut().unwrap().listen = Some("127.0.0.1:16443".parse().unwrap());
+    desk.cluster.api_fallback.as_mut().unwrap().listen = Some("127.0.0.1:16443".parse().unwrap());
     let text = desk.write(&route(false, &[])).unwrap();
     assert!(text.contains("https://127.0.0.1:16443") && !text.contains("proxy-url"), "{text}");
 }
@@ -265,7 +270,7 @@ fn every_trouble_is_named_with_its_place_and_without_a_key() {
     std::fs::remove_file(desk.path("pki/ca.crt")).unwrap();
     std::fs::write(desk.path("admin.conf"), ADMIN).unwrap();
     assert!(desk.write(&route(true, &[])).unwrap_err().contains("ca.crt: cannot be read"));
-    desk.kubeconfig().from = Some("absent".into());
+    desk.kubeconfig().source = Some("absent".into());
     assert!(desk.write(&route(true, &[])).unwrap_err().contains("absent: cannot be read"));
     let mut desk = Desk::new();
     desk.kubeconfig().file = Path::new("/proc/none/out").into();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib_base::awake_time::AwakeInstant;
-use defib_config::Ports;
+use defib_config::NodePorts;
 use defib_engine::observation::{CredentialInfo, ProbeData, ProbeKind, ProbeOutcome};
 
 use crate::client::certificate::unix_ms;
@@ -24,7 +24,7 @@ pub struct Own {
     /// The cluster's VIP, which the file of a credential should not name.
     pub vip: Option<IpAddr>,
     /// The ports of the servers that get these credentials.
-    pub ports: Ports,
+    pub ports: NodePorts,
 }
 
 /// Reads all of them at once. A disk that does not answer is a problem of the credential, not a failure of the probe.
@@ -91,7 +91,7 @@ mod tests {
         let mut missing = good.clone();
         missing.key = folder.path().join("absent.key");
         let kept = |credential| Some(Arc::new(Kept::new(Files::new(credential))));
-        let ports = Ports { apiserver: 6_443, etcd: 2_379, talos: 50_000 };
+        let ports = NodePorts { apiserver: 6_443, etcd: 2_379, talos: 50_000 };
         let own = Own { kubernetes: kept(&good), etcd: None, talos: kept(&missing), vip: None, ports };
         let ProbeOutcome::Healthy(ProbeData::Credentials(found)) =
             poll(&own, ProbeKind::Credentials, Duration::from_secs(10)).await

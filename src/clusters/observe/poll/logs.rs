@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use defib_base::awake_time;
 use defib_base::clock::Clock;
-use defib_config::Cluster;
+use defib_config::ClusterConfig;
 use defib_engine::observation::{KernelLog, NodeName, ProbeData, ProbeKind, ProbeOutcome, ShippedLogs, UnknownCause};
 use defib_engine::time::UnixMs;
 use tokio::sync::Mutex;
@@ -38,8 +38,8 @@ pub struct Received {
 impl Received {
     /// `None`: defib receives no logs.
     #[must_use]
-    pub fn of(cluster: &Cluster) -> Option<Received> {
-        let folder = Folder::beside(cluster.logs.as_ref()?);
+    pub fn of(cluster: &ClusterConfig) -> Option<Received> {
+        let folder = Folder::beside(cluster.logs_dir.as_ref()?);
         let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), folder.node(&cluster.name, &node.name)));
         let readers = cluster.nodes.iter().map(|_| KernelReader::default()).collect();
         Some(Received { nodes: nodes.collect(), folder, readers: Arc::new(Mutex::new(readers)) })

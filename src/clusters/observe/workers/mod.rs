@@ -88,7 +88,7 @@ struct Known {
 impl Workers {
     pub(super) fn new(cluster: &ClusterClients) -> Arc<Workers> {
         let config = &cluster.config;
-        let plane = |node: &defib_config::Node| {
+        let plane = |node: &defib_config::NodeConfig| {
             let clients = cluster.nodes.get(&node.name);
             Plane {
                 name: node.name.clone(),

@@ -71,7 +71,7 @@ fn approve(status: &ClusterStatus) -> Option<String> {
 
 /// What a proven playbook does, and how it is started. Only shipped playbooks are proven.
 fn repair(playbook: &str, how: &str) -> String {
-    let purpose = defib_config::playbook::purpose(playbook).map(|purpose| format!(" Its plan: {purpose}"));
+    let purpose = defib_config::playbook::builtin_summary(playbook).map(|purpose| format!(" Its plan: {purpose}"));
     format!("{RECOVER}{} {how}. Or do it by hand.", purpose.unwrap_or_default())
 }
 

@@ -18,13 +18,13 @@ const TOKEN: &str = "tk_also-secret";
 async fn told(address: &str, ca: Option<&str>) -> Result<String, SendError> {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str, text: &str| written(folder.path(), name, text);
-    let to = Receiver {
+    let to = ReceiverConfig {
         name: "phone".to_owned(),
-        kind: Kind::Webhook,
-        url: Some(file("url", &format!("{address}/{TOPIC}\nmore lines\n"))),
-        token: Some(file("token", TOKEN)),
-        ca: ca.map(|pem| file("ca", pem)),
-        ..Receiver::default()
+        kind: ReceiverKind::Webhook,
+        url_file: Some(file("url", &format!("{address}/{TOPIC}\nmore lines\n"))),
+        token_file: Some(file("token", TOKEN)),
+        ca_file: ca.map(|pem| file("ca", pem)),
+        ..ReceiverConfig::default()
     };
     tell(&to, &Notice::default(), UnixMs(0)).await
 }
@@ -110,7 +110,7 @@ fn quiet_hours_silence_neither_an_outage_nor_a_call_for_a_person() {
         blocks_from: ActionClass::Harmless,
         description: String::new(),
     };
-    let to = Receiver { kind: Kind::Ntfy, quiet: Some(always), ..Receiver::default() };
+    let to = ReceiverConfig { kind: ReceiverKind::Ntfy, quiet_hours: Some(always), ..ReceiverConfig::default() };
     for (event, state, sounds) in [
         (Event::Outage, "outage", true),
         (Event::NeedsPerson, "degraded", true),
@@ -132,7 +132,7 @@ async fn who_asks_to_be_left_alone_says_for_how_long() {
     let rest = Some(Duration::from_secs(7));
     let error = told.unwrap_err();
     assert!(matches!(error, SendError::Answered { rest: asked, .. } if asked == rest), "{error:?}");
-    assert!(!error.is_final(Kind::Webhook));
+    assert!(!error.is_final(ReceiverKind::Webhook));
 }
 
 #[tokio::test]
@@ -155,7 +155,7 @@ async fn retry_after_may_be_a_date() {
 #[test]
 fn status_404_is_final_only_at_discord() {
     let error = SendError::Answered { status: 404, said: String::new(), rest: None };
-    assert_eq!([Kind::Discord, Kind::Webhook].map(|kind| error.is_final(kind)), [true, false]);
+    assert_eq!([ReceiverKind::Discord, ReceiverKind::Webhook].map(|kind| error.is_final(kind)), [true, false]);
 }
 
 #[test]
@@ -192,7 +192,7 @@ async fn what_is_no_address_is_not_shown() {
 #[tokio::test]
 async fn a_port_that_is_none_is_not_replaced_by_the_usual_one() {
     for port in ["180800", "0", "80a"] {
-        let error = address_fault(&Receiver::default(), &format!("http://127.0.0.1:{port}/topic"));
+        let error = address_fault(&ReceiverConfig::default(), &format!("http://127.0.0.1:{port}/topic"));
         assert!(matches!(error, Some(SendError::NoPort | SendError::NoAddress)), "{port}: {error:?}");
     }
     let port = |address: &str| http::parts(address).unwrap().1;

@@ -155,11 +155,13 @@ mod tests {
         let swarm = Swarm::start(&folder.0, 3, Shape { workers: 200, ..Shape::USUAL }).expect("a swarm");
         let config = folder.0.join("defib.yaml");
         std::fs::write(&config, swarm.config(LISTENS.into())).expect("a file");
-        let read = defib::compose::read(&config, |folder| defib::playbook::load(defib::playbook::SHIPPED, folder));
+        let read = defib::compose::read(&config, |folder| {
+            defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, folder)
+        });
         let (config, _) = read.expect("a configuration");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("an event loop");
         let ill = runtime.block_on(async {
-            let observer = Arc::new(Observer::new(&config.clusters, &config.canaries, Clock::start()));
+            let observer = Arc::new(Observer::new(&config.clusters, &config.network_checks, Clock::start()));
             let mut ill = Vec::new();
             for (target, _, kind) in observer.wishes() {
                 // Twice: over a fresh connection, and over the one that is held.

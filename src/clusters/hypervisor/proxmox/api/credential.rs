@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use defib_base::secret::{self, SecretError, SecretKind};
-use defib_config::{Token, Trust, is_uuid};
+use defib_config::{ProxmoxTokenConfig, ProxmoxTrust, is_uuid};
 use hyper::header::HeaderValue;
 use ring::digest::{SHA256, digest};
 use rustls::ClientConfig;
@@ -29,8 +29,8 @@ pub enum TokenError {
 /// A token, and which server certificates defib accepts.
 #[derive(Debug)]
 pub(super) struct Credential {
-    pub(super) token: Token,
-    pub(super) trust: Trust,
+    pub(super) token: ProxmoxTokenConfig,
+    pub(super) trust: ProxmoxTrust,
 }
 
 impl Source for Credential {
@@ -49,7 +49,7 @@ impl Source for Credential {
 ///
 /// # Errors
 /// [`TokenError`]: the secret cannot be read.
-pub fn authorization(token: &Token) -> Result<HeaderValue, TokenError> {
+pub fn authorization(token: &ProxmoxTokenConfig) -> Result<HeaderValue, TokenError> {
     let secret = secret::read_secret(&token.secret_file, SecretKind::Token).map_err(TokenError::File)?;
     let said = HeaderValue::try_from(format!("PVEAPIToken={}={secret}", token.id));
     let mut said = said.ok().filter(|_| is_uuid(&secret)).ok_or(TokenError::NoSecret)?;
@@ -61,10 +61,10 @@ pub fn authorization(token: &Token) -> Result<HeaderValue, TokenError> {
 ///
 /// # Errors
 /// [`TlsError`]: the CA cannot be read.
-pub fn accepting(trust: &Trust) -> Result<Arc<ClientConfig>, TlsError> {
+pub fn accepting(trust: &ProxmoxTrust) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = match trust {
-        Trust::Ca(file) => trusting(&Part::File(file.clone()))?.0,
-        Trust::Fingerprints(listed) => {
+        ProxmoxTrust::Ca(file) => trusting(&Part::File(file.clone()))?.0,
+        ProxmoxTrust::Fingerprints(listed) => {
             let listed = listed.clone();
             judged::by(move |leaf, _, _, _| {
                 let seen = digest(&SHA256, leaf);
@@ -93,7 +93,10 @@ mod tests {
         const VALUE: &str = "11111111-2222-3333-4444-555555555555";
         let folder = tempfile::tempdir().unwrap();
         let said = |text: &str| {
-            let token = Token { id: "defib@pve!watch".to_owned(), secret_file: written(folder.path(), "secret", text) };
+            let token = ProxmoxTokenConfig {
+                id: "defib@pve!watch".to_owned(),
+                secret_file: written(folder.path(), "secret", text),
+            };
             authorization(&token).map_err(|error| format_error_chain(&error))
         };
         assert_eq!(said(&format!("\u{feff}{VALUE}\r\n")).unwrap(), format!("PVEAPIToken=defib@pve!watch={VALUE}"));

@@ -37,7 +37,7 @@ struct NoAddress(String);
 /// One host's API endpoint.
 #[derive(Debug)]
 pub(super) struct Endpoint {
-    at: config::Endpoint,
+    at: config::ProxmoxEndpoint,
     known: Mutex<Known>,
 }
 
@@ -54,7 +54,7 @@ struct Known {
 
 impl Endpoint {
     /// Nothing is looked up or dialled yet.
-    pub(super) fn new(at: config::Endpoint) -> Endpoint {
+    pub(super) fn new(at: config::ProxmoxEndpoint) -> Endpoint {
         let address = at.host.parse().ok().map(|address: IpAddr| SocketAddr::new(address, at.port));
         let known = Known { addresses: address.into_iter().collect(), ..Known::default() };
         Endpoint { at, known: Mutex::new(known) }

@@ -77,13 +77,15 @@ impl Vm<'_> {
 impl Proxmox {
     /// Opens no file and dials no server.
     #[must_use]
-    pub fn new(config: &config::Proxmox) -> Proxmox {
-        let kept = |token: &config::Token| Kept::new(Credential { token: token.clone(), trust: config.trust.clone() });
+    pub fn new(config: &config::ProxmoxConfig) -> Proxmox {
+        let kept = |token: &config::ProxmoxTokenConfig| {
+            Kept::new(Credential { token: token.clone(), trust: config.trust.clone() })
+        };
         Proxmox {
             endpoints: config.endpoints.iter().cloned().map(Endpoint::new).collect(),
-            watch: kept(&config.watch),
-            act: config.act.as_ref().map(kept),
-            actor: config.act.as_ref().map(|token| token.id.clone()).unwrap_or_default(),
+            watch: kept(&config.read_token),
+            act: config.write_token.as_ref().map(kept),
+            actor: config.write_token.as_ref().map(|token| token.id.clone()).unwrap_or_default(),
             good: AtomicUsize::default(),
         }
     }

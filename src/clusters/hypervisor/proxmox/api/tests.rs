@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use defib_config::{Token, Trust};
+use defib_config::{ProxmoxTokenConfig, ProxmoxTrust};
 use defib_engine::observation::TimeoutStage;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -323,23 +323,23 @@ impl Pve {
         Pve { authority, folder: tempfile::tempdir().unwrap(), address, asked }
     }
 
-    fn config(&self) -> config::Proxmox {
+    fn config(&self) -> config::ProxmoxConfig {
         let secret_file = written(self.folder.path(), "secret", "11111111-2222-3333-4444-555555555555\n");
-        let token = |id: &str| Token { id: id.to_owned(), secret_file: secret_file.clone() };
-        config::Proxmox {
+        let token = |id: &str| ProxmoxTokenConfig { id: id.to_owned(), secret_file: secret_file.clone() };
+        config::ProxmoxConfig {
             endpoints: vec![at(self.address)],
-            watch: token("defib@pve!watch"),
-            act: Some(token("defib@pve!act")),
-            trust: Trust::Ca(written(self.folder.path(), "ca.pem", &self.authority.pem)),
+            read_token: token("defib@pve!watch"),
+            write_token: Some(token("defib@pve!act")),
+            trust: ProxmoxTrust::Ca(written(self.folder.path(), "ca.pem", &self.authority.pem)),
         }
     }
 
     /// The configuration with another host of the same cluster.
-    fn and(&self, other: &Pve) -> config::Proxmox {
+    fn and(&self, other: &Pve) -> config::ProxmoxConfig {
         let authorities = self.authority.pem.clone() + &other.authority.pem;
-        config::Proxmox {
+        config::ProxmoxConfig {
             endpoints: vec![at(self.address), at(other.address)],
-            trust: Trust::Ca(written(self.folder.path(), "both.pem", &authorities)),
+            trust: ProxmoxTrust::Ca(written(self.folder.path(), "both.pem", &authorities)),
             ..self.config()
         }
     }
@@ -353,8 +353,8 @@ impl Pve {
     }
 }
 
-fn at(address: SocketAddr) -> config::Endpoint {
-    config::Endpoint { host: address.ip().to_string(), port: address.port() }
+fn at(address: SocketAddr) -> config::ProxmoxEndpoint {
+    config::ProxmoxEndpoint { host: address.ip().to_string(), port: address.port() }
 }
 
 /// The answer to the first line of a request and its form. None: the connection is closed. Empty: it stays open.
@@ -424,7 +424,7 @@ async fn a_hostile_server_costs_a_deadline_and_bounded_bytes() {
     // It takes connections, and does not answer.
     let silent = TcpListener::bind((LOOPBACK, 0)).await.unwrap();
     let pve = Pve::new(|_| None).await;
-    let config = config::Proxmox { endpoints: vec![at(silent.local_addr().unwrap())], ..pve.config() };
+    let config = config::ProxmoxConfig { endpoints: vec![at(silent.local_addr().unwrap())], ..pve.config() };
     let trouble = Proxmox::new(&config).version(AwakeInstant::now() + SHORT).await.unwrap_err();
     assert_eq!(trouble, Trouble::Failed(ProbeFailure::Timeout(TimeoutStage::Handshake)));
 }
@@ -443,22 +443,22 @@ async fn only_a_certificate_that_is_trusted_is_told_the_token() {
     let pair = authority.issue(LOOPBACK, 2100);
     let pve = Pve::showing(LOOPBACK, &pair, authority, |_| Some(well(r#"{"release":"9.2"}"#))).await;
     let stranger = Authority::new();
-    let version = async |trust| Proxmox::new(&config::Proxmox { trust, ..pve.config() }).version(soon()).await;
-    let unknown = version(Trust::Ca(written(pve.folder.path(), "other.pem", &stranger.pem))).await.unwrap_err();
+    let version = async |trust| Proxmox::new(&config::ProxmoxConfig { trust, ..pve.config() }).version(soon()).await;
+    let unknown = version(ProxmoxTrust::Ca(written(pve.folder.path(), "other.pem", &stranger.pem))).await.unwrap_err();
     assert!(unknown.to_string().contains("unknown CA"), "{unknown}");
 
     // The reported fingerprint is the one for the configuration.
-    let unlisted = version(Trust::Fingerprints(vec![[7; 32]])).await.unwrap_err().to_string();
+    let unlisted = version(ProxmoxTrust::Fingerprints(vec![[7; 32]])).await.unwrap_err().to_string();
     let (_, shown) = unlisted.rsplit_once(' ').unwrap();
     let bytes: Vec<u8> = shown.split(':').map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
     assert_eq!(pve.asked(), [""; 0], "neither was asked");
-    let listed = Trust::Fingerprints(vec![[7; 32], bytes.try_into().unwrap()]);
+    let listed = ProxmoxTrust::Fingerprints(vec![[7; 32], bytes.try_into().unwrap()]);
     assert_eq!(version(listed.clone()).await.unwrap().release, "9.2");
 
     // A server with a listed certificate must have its key.
     let (_, other_key) = stranger.issue(LOOPBACK, 2100);
     let impostor = Pve::showing(LOOPBACK, &(pair.0, other_key), stranger, |_| Some(well("{}"))).await;
-    let trust = config::Proxmox { trust: listed, ..impostor.config() };
+    let trust = config::ProxmoxConfig { trust: listed, ..impostor.config() };
     let trouble = Proxmox::new(&trust).version(soon()).await.unwrap_err();
     assert!(matches!(trouble, Trouble::Failed(ProbeFailure::Tls { .. })), "{trouble:?}");
     assert_eq!(impostor.asked(), [""; 0]);
@@ -525,8 +525,8 @@ async fn whoever_was_silent_a_moment_ago_is_asked_last_of_all() {
 #[tokio::test]
 async fn a_name_that_is_not_found_is_our_own_side() {
     let pve = Pve::new(|_| None).await;
-    let endpoints = vec![config::Endpoint { host: "no-such-host.invalid".to_owned(), port: 8_006 }];
-    let trouble = Proxmox::new(&config::Proxmox { endpoints, ..pve.config() }).version(soon()).await.unwrap_err();
+    let endpoints = vec![config::ProxmoxEndpoint { host: "no-such-host.invalid".to_owned(), port: 8_006 }];
+    let trouble = Proxmox::new(&config::ProxmoxConfig { endpoints, ..pve.config() }).version(soon()).await.unwrap_err();
     let Trouble::Unknown(UnknownCause::LocalError(why)) = trouble else { panic!("{trouble:?}") };
     assert!(why.contains("no-such-host.invalid is not found"), "{why}");
 }
@@ -534,7 +534,7 @@ async fn a_name_that_is_not_found_is_our_own_side() {
 #[tokio::test]
 async fn a_secret_that_changed_is_used_and_one_that_is_missing_named() {
     let pve = Pve::new(|_| None).await;
-    let token = pve.config().watch;
+    let token = pve.config().read_token;
     let said = authorization(&token).unwrap();
     assert!(said.is_sensitive() && said == "PVEAPIToken=defib@pve!watch=11111111-2222-3333-4444-555555555555");
     std::fs::write(&token.secret_file, "99999999-2222-3333-4444-555555555555").unwrap();
@@ -661,7 +661,7 @@ async fn nothing_is_sent_without_a_permission_or_a_token_that_may_act() {
     let order = Order::Share { cpu_units: 1_024, digest: "fa0d" };
     let late = pve.client().order(MACHINE, order, tokio::time::Instant::now(), LONG).await;
     assert!(matches!(late, Err(OrderError::NotSent(_))), "{late:?}");
-    let client = Proxmox::new(&config::Proxmox { act: None, ..pve.config() });
+    let client = Proxmox::new(&config::ProxmoxConfig { write_token: None, ..pve.config() });
     let nobody = client.order(MACHINE, order, tokio::time::Instant::now() + LONG, LONG).await.unwrap_err();
     assert!(nobody.to_string().contains("no token that may act"), "{nobody}");
     assert_eq!(pve.asked(), [""; 0]);

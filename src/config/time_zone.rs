@@ -1,4 +1,4 @@
-//! A time zone by its name, from the system's files: its offset from UTC, and when that changes.
+//! Loads a named time zone from the system's tzdata: its UTC offset and its transitions.
 
 use std::path::PathBuf;
 
@@ -6,62 +6,62 @@ use defib_base::file;
 use defib_engine::time::UnixMs;
 use tz::TimeZone;
 
-/// Where the package tzdata has its files, unless the variable names another folder.
-const FOLDER: &str = "/usr/share/zoneinfo";
+/// The tzdata directory, unless `TZDIR` names another.
+const ZONEINFO_DIR: &str = "/usr/share/zoneinfo";
 const VARIABLE: &str = "TZDIR";
 /// The largest file of tzdata has 4 KiB.
-const BYTES_MAX: u64 = 64 * 1024;
-/// The changes from 2025 to 2100 are listed, in Unix seconds. Fixed dates give the same list at every reading.
+const MAX_FILE_BYTES: u64 = 64 * 1024;
+/// Transitions from 2025 to 2100 are listed; the bounds are Unix seconds. Fixed dates give the same list on every load.
 const FROM_S: i64 = 1_735_689_600;
 const UNTIL_S: i64 = 4_102_444_800;
-/// No zone has two changes within this time.
+/// No zone has two transitions within this time.
 const STEP_S: i64 = 6 * 24 * 3_600;
 
-/// An offset from UTC, and its changes.
+/// A UTC offset and its transitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Zone {
-    /// In minutes, until the first change.
-    pub(super) minutes: i32,
-    /// Each change with the new offset, the earliest first.
-    pub(super) shifts: Vec<(UnixMs, i32)>,
+pub(super) struct ZoneOffsets {
+    /// The offset before the first transition.
+    pub(super) offset_minutes: i32,
+    /// Each transition with the new offset, earliest first.
+    pub(super) transitions: Vec<(UnixMs, i32)>,
 }
 
-/// Why there is no such zone. The words follow its name.
+/// Why a zone cannot be loaded. The message is written to follow the zone's name.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ZoneError {
+pub(super) enum TimeZoneError {
     #[error("is not one from UTC such as +01:00, and no time zone such as Europe/Berlin")]
     Unknown,
     #[error("is not one from UTC, and {} has no time zones: install tzdata, or name their folder in {VARIABLE}", .0.display())]
-    NoFolder(PathBuf),
+    NoTzdata(PathBuf),
 }
 
-/// Reads the zone with this name.
-pub(super) fn named(name: &str) -> Result<Zone, ZoneError> {
-    // Without dots, and with a letter first, a name cannot lead out of the folder.
-    let plain = |letter: char| letter.is_ascii_alphanumeric() || "/_+-".contains(letter);
-    if !name.starts_with(|first: char| first.is_ascii_alphabetic()) || !name.chars().all(plain) {
-        return Err(ZoneError::Unknown);
+/// Loads the zone with this name.
+pub(super) fn load_zone(name: &str) -> Result<ZoneOffsets, TimeZoneError> {
+    // A name that starts with a letter and has no dots cannot escape the directory.
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "/_+-".contains(c);
+    if !name.starts_with(|first: char| first.is_ascii_alphabetic()) || !name.chars().all(is_allowed) {
+        return Err(TimeZoneError::Unknown);
     }
-    let folder = std::env::var_os(VARIABLE).filter(|folder| !folder.is_empty()).map_or(FOLDER.into(), PathBuf::from);
-    let missing = |_| if folder.is_dir() { ZoneError::Unknown } else { ZoneError::NoFolder(folder.clone()) };
-    let bytes = file::read_limited(&folder.join(name), BYTES_MAX).map_err(missing)?;
-    TimeZone::from_tz_data(&bytes).ok().as_ref().and_then(listed).ok_or(ZoneError::Unknown)
+    let dir = std::env::var_os(VARIABLE).filter(|dir| !dir.is_empty()).map_or(ZONEINFO_DIR.into(), PathBuf::from);
+    let missing = |_| if dir.is_dir() { TimeZoneError::Unknown } else { TimeZoneError::NoTzdata(dir.clone()) };
+    let bytes = file::read_limited(&dir.join(name), MAX_FILE_BYTES).map_err(missing)?;
+    TimeZone::from_tz_data(&bytes).ok().as_ref().and_then(list_transitions).ok_or(TimeZoneError::Unknown)
 }
 
-fn listed(rules: &TimeZone) -> Option<Zone> {
-    let minutes = |at_s: i64| Some(rules.find_local_time_type(at_s).ok()?.ut_offset() / 60);
-    let mut zone = Zone { minutes: minutes(FROM_S)?, shifts: Vec::new() };
-    let (mut at_s, mut offset) = (FROM_S, zone.minutes);
+fn list_transitions(rules: &TimeZone) -> Option<ZoneOffsets> {
+    let offset_at = |at_s: i64| Some(rules.find_local_time_type(at_s).ok()?.ut_offset() / 60);
+    let mut zone = ZoneOffsets { offset_minutes: offset_at(FROM_S)?, transitions: Vec::new() };
+    let (mut at_s, mut offset) = (FROM_S, zone.offset_minutes);
     while at_s < UNTIL_S {
         let mut next_s = at_s + STEP_S;
         // A file without a rule for later years ends early.
-        let Some(next) = minutes(next_s) else { break };
+        let Some(next) = offset_at(next_s) else { break };
         if next != offset {
             while next_s - at_s > 1 {
                 let middle_s = at_s.midpoint(next_s);
-                if minutes(middle_s)? == offset { at_s = middle_s } else { next_s = middle_s }
+                if offset_at(middle_s)? == offset { at_s = middle_s } else { next_s = middle_s }
             }
-            zone.shifts.push((UnixMs(next_s * 1_000), next));
+            zone.transitions.push((UnixMs(next_s * 1_000), next));
         }
         (at_s, offset) = (next_s, next);
     }
@@ -73,18 +73,18 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::Draft;
+    use crate::ParsedConfig;
 
-    /// How many minutes of a window on Sundays are left at this time in UTC.
-    fn left(hours: &str, zone: &str, at: &str) -> Option<u64> {
+    /// Returns the minutes that remain of a Sunday window at this UTC time.
+    fn minutes_left(hours: &str, zone: &str, at: &str) -> Option<u64> {
         let text = format!(
             "clusters: [{{ name: a, nodes: [{{ name: n, address: 192.0.2.1 }}], \
              maintenance: [{{ days: [sun], {hours}, offset: {zone}, hold: everything }}] }}]"
         );
-        let config = Draft::new(Path::new("defib.yaml"), &text).end().unwrap();
+        let config = ParsedConfig::new(Path::new("defib.yaml"), &text).finish().unwrap();
         let since = humantime::parse_rfc3339(&format!("{at}:00Z")).unwrap().duration_since(std::time::UNIX_EPOCH);
         let at = defib_engine::time::UnixMs(0).after(since.unwrap());
-        config.clusters[0].maintenance[0].remaining(at).map(|left| left.as_secs() / 60)
+        config.clusters[0].maintenance[0].remaining(at).map(|remaining| remaining.as_secs() / 60)
     }
 
     #[test]
@@ -107,14 +107,14 @@ mod tests {
             (night, "Australia/Sydney", "2027-01-02T14:00", Some(180)),
             (night, "Asia/Kolkata", "2027-01-02T19:30", Some(180)),
         ] {
-            assert_eq!(left(hours, zone, at), expected, "{hours} {zone} at {at}");
+            assert_eq!(minutes_left(hours, zone, at), expected, "{hours} {zone} at {at}");
         }
     }
 
     #[test]
-    fn what_is_no_zone_is_refused() {
+    fn rejects_invalid_zone_names() {
         for name in ["Europe/Berln", "Europe", "leapseconds", "/etc/localtime", "Europe/../UTC", ""] {
-            assert!(matches!(named(name), Err(ZoneError::Unknown)), "{name}");
+            assert!(matches!(load_zone(name), Err(TimeZoneError::Unknown)), "{name}");
         }
     }
 }

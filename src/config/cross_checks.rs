@@ -1,0 +1,117 @@
+//! Checks across clusters: which cluster a machine belongs to, and where API fallbacks lead.
+//!
+//! A machine is identified by its IP address and Talos port, a VIP by its address and port. A machine in two clusters
+//! would have two action budgets, and the playbooks of both could act on it. Clusters with different ports may share an
+//! address, such as that of a load balancer or a port-forwarding router. See also `doubts`.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use defib_base::yaml::{SourcePosition, YamlReader};
+
+use super::api_fallback::{ApiFallbackConfig, FallbackPositions};
+use super::cluster::ParsedCluster;
+use super::fields::listeners_conflict;
+
+/// Reports conflicts between clusters, and between clusters and the rest of the file. `listeners` holds the addresses
+/// on which defib itself listens.
+pub(super) fn check_across_clusters(
+    walk: &YamlReader<'_>,
+    clusters: &[ParsedCluster],
+    network_checks: &[(SocketAddr, SourcePosition)],
+    listeners: &[SocketAddr],
+) {
+    walk.check_unique(
+        "cluster",
+        clusters.iter().filter_map(|parsed| Some((&parsed.cluster.name, parsed.name_position?))),
+    );
+    check_unique_machines(walk, clusters);
+    walk.check_unique("vm", clusters.iter().flat_map(|parsed| parsed.vms.iter().map(|(vm, position)| (vm, *position))));
+    check_api_fallbacks(walk, clusters, listeners);
+    let all_addresses = || clusters.iter().flat_map(cluster_addresses);
+    for (check, position) in
+        network_checks.iter().filter(|(check, _)| all_addresses().any(|entry| entry.address.ip() == check.ip()))
+    {
+        let text = format!("canary {check} is part of a cluster; it must lie outside to tell whether we are connected");
+        walk.error(*position, text);
+    }
+}
+
+/// An address that leads to a cluster's machines.
+struct ClusterAddress {
+    /// The address with the API server's port.
+    address: SocketAddr,
+    /// The address with the port that identifies the machine or VIP.
+    identity: SocketAddr,
+    /// `node cp1`, or `vip`.
+    label: String,
+    position: SourcePosition,
+}
+
+fn cluster_addresses(parsed: &ParsedCluster) -> impl Iterator<Item = ClusterAddress> {
+    let cluster = &parsed.cluster;
+    let vip = cluster.vip.as_ref().and_then(super::VipConfig::socket_addr).zip(parsed.vip_position);
+    let vip =
+        vip.map(|(address, position)| ClusterAddress { address, identity: address, label: "vip".to_owned(), position });
+    let node = |(node, position): (&super::NodeConfig, &SourcePosition)| ClusterAddress {
+        address: SocketAddr::new(node.address, cluster.ports.apiserver),
+        identity: SocketAddr::new(node.address, cluster.ports.talos),
+        label: format!("node {}", node.name),
+        position: *position,
+    };
+    vip.into_iter().chain(cluster.nodes.iter().zip(&parsed.address_positions).map(node))
+}
+
+/// Checks that each machine is in one cluster only. Conflicts within a cluster are found when the cluster is parsed.
+fn check_unique_machines(walk: &YamlReader<'_>, clusters: &[ParsedCluster]) {
+    let mut owners = BTreeMap::new();
+    for (index, parsed) in clusters.iter().enumerate() {
+        for ClusterAddress { identity: address, label, position, .. } in cluster_addresses(parsed) {
+            let name = &parsed.cluster.name;
+            let (owner, first_use) = owners
+                .entry(address)
+                .or_insert_with(|| (index, format!("on line {}, already: it is {name}'s {label}", position.line)));
+            if *owner != index {
+                let label = if label == "vip" { "vip" } else { "node address" };
+                walk.error(position, format!("{label} {} belongs to another cluster, {first_use}", address.ip()));
+            }
+        }
+    }
+}
+
+fn check_api_fallbacks(walk: &YamlReader<'_>, clusters: &[ParsedCluster], listeners: &[SocketAddr]) {
+    let fallbacks = || {
+        clusters.iter().filter_map(|parsed| Some((parsed.cluster.api_fallback.as_ref()?, parsed.fallback_positions)))
+    };
+    let listening = || fallbacks().filter_map(|(fallback, positions)| Some((fallback.listen?, positions.listen?)));
+    walk.check_unique("lifeline", listening());
+    let file = |(fallback, positions): (&'_ ApiFallbackConfig, FallbackPositions)| {
+        Some((fallback.kubeconfig.as_ref()?.file.display().to_string(), positions.kubeconfig?))
+    };
+    walk.check_unique("kubeconfig", fallbacks().filter_map(file));
+    for (address, position) in listening() {
+        if listeners.iter().any(|listener| listeners_conflict(*listener, address)) {
+            walk.error(
+                position,
+                format!("lifeline {address} is where defib itself listens; give it a port of its own"),
+            );
+        }
+        // Include the addresses of other clusters, because two API fallbacks that forward to each other also form a
+        // loop.
+        let is_same_address = |entry: &ClusterAddress| entry.address == address;
+        for parsed in clusters {
+            if let Some(ClusterAddress { label, position: conflict, .. }) =
+                cluster_addresses(parsed).find(is_same_address)
+            {
+                let (name, line) = (&parsed.cluster.name, conflict.line);
+                walk.error(
+                    position,
+                    format!(
+                        "lifeline {address} would lead to itself: {name}'s {label}, on line {line}, has this address and port; \
+                         give the lifeline a port of its own"
+                    ),
+                );
+            }
+        }
+    }
+}

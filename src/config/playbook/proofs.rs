@@ -1,0 +1,100 @@
+//! The built-in playbooks that have repaired their finding on real components, each with the test that showed it.
+//! `tests/tidy.rs` checks that each test exists.
+//!
+//! Scenarios and the simulated cluster do not count as proof: in 6 of 45 outages that people reported, a playbook that
+//! passed every scenario did something wrong. A proof applies to a playbook's content, not its name: a modified
+//! playbook is unproven.
+
+use defib_engine::playbook::Playbook;
+use defib_engine::proof::PlaybookProof;
+
+use super::builtin_text;
+use super::read::RENAMED_KEY;
+
+/// Every built-in playbook with a proof.
+const PROOFS: &[(&str, PlaybookProof)] = &[
+    (
+        "restart-kubelet",
+        PlaybookProof::LabTested {
+            test: "drill::back_off",
+            success_rate: "10 times in a row, and once in every `make test-lab`",
+        },
+    ),
+    (
+        "restart-apiserver",
+        PlaybookProof::LabTested {
+            test: "playbooks::a_hung_api_server_is_restarted",
+            success_rate: "once in every `make test-lab`",
+        },
+    ),
+    (
+        "release-vip",
+        PlaybookProof::LabTested {
+            test: "talos::real_nodes_stay_healthy_and_are_repaired",
+            success_rate: "once in every `make test-lab`, on real Talos",
+        },
+    ),
+    (
+        "reclaim-space",
+        PlaybookProof::LabTested {
+            test: "space::a_full_etcd_takes_writes_again",
+            success_rate: "once in every `make test-lab`",
+        },
+    ),
+    (
+        "replace-corrupt-member",
+        PlaybookProof::LabTested {
+            test: "replace::a_corrupt_member_joins_anew_by_a_persons_word",
+            success_rate: "once in every `make test-lab`",
+        },
+    ),
+    (
+        "prioritise-control-plane",
+        PlaybookProof::LabTested { test: "drill::host_starved", success_rate: ON_PROXMOX_STAND_IN },
+    ),
+    (
+        "resume-vm",
+        PlaybookProof::LabTested {
+            test: "proxmox::a_machine_that_stands_still_is_woken",
+            success_rate: ON_PROXMOX_STAND_IN,
+        },
+    ),
+    (
+        "revive-vm",
+        PlaybookProof::LabTested {
+            test: "proxmox::a_machine_that_crashed_is_started",
+            success_rate: ON_PROXMOX_STAND_IN,
+        },
+    ),
+    (
+        "reset-frozen-vm",
+        PlaybookProof::LabTested {
+            test: "drill::incident_a",
+            success_rate: "10 times in a row, and once in every `make nightly`, on a stand-in for Proxmox VE",
+        },
+    ),
+];
+
+/// In these tests the nodes' real components run in process groups, not in VMs.
+const ON_PROXMOX_STAND_IN: &str = "once in every `make test-lab`, on a stand-in for Proxmox VE";
+
+/// Returns the playbook's proof. Changes to its comments are ignored.
+pub(super) fn proof_for(playbook: &Playbook, text: &str) -> PlaybookProof {
+    let name = playbook.name.as_str();
+    let known = PROOFS.iter().find(|(known, _)| *known == name).map(|(_, proof)| *proof);
+    let is_unmodified =
+        builtin_text(name).is_some_and(|builtin| normalized_tokens(builtin).eq(normalized_tokens(text)));
+    known.filter(|_| is_unmodified).unwrap_or(playbook.proof)
+}
+
+/// Returns the tokens without comments, and with a renamed key under its new name. An old copy therefore compares
+/// equal, even with different line breaks.
+fn normalized_tokens(text: &str) -> impl Iterator<Item = &str> {
+    let (old, new) = RENAMED_KEY;
+    let normalize = move |token| if token == old { new } else { token };
+    text.lines()
+        .filter(|line| !line.starts_with('#'))
+        .flat_map(|line| line.split([' ', ':']))
+        .filter(|token| !token.is_empty())
+        .map(normalize)
+}

@@ -1,0 +1,84 @@
+//! Warnings about a valid configuration. A released version accepted these cases, so they do not stop the daemon.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use super::{ClusterConfig, Config, NodeConfig, VipConfig};
+
+impl Config {
+    /// Returns the warnings, each with advice on how to fix it.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let mut messages = Vec::new();
+        for cluster in &self.clusters {
+            let nodes = cluster.nodes.iter().map(|node| ("node", &node.name));
+            let names = [("cluster", &cluster.name)].into_iter().chain(nodes);
+            messages.extend(names.filter_map(|(kind, name)| {
+                Some(format!("the {kind} {name:?} needs another name: {}", name_problem(name)?))
+            }));
+        }
+        messages.extend(shared_server_warnings(&self.clusters));
+        messages.extend(defib_base::yaml::commented_value_warnings(&self.file, &self.text));
+        messages
+    }
+}
+
+/// Warns once per pair of clusters that probe the same server.
+fn shared_server_warnings(clusters: &[ClusterConfig]) -> Vec<String> {
+    let (mut owners, mut pairs, mut messages) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+    for cluster in clusters {
+        let ports = [cluster.ports.apiserver, cluster.ports.etcd];
+        let servers = |node: &NodeConfig| ports.map(|port| SocketAddr::new(node.address, port));
+        for server in
+            cluster.vip.iter().filter_map(VipConfig::socket_addr).chain(cluster.nodes.iter().flat_map(servers))
+        {
+            let (name, owner) = (&cluster.name, *owners.entry(server).or_insert(&cluster.name));
+            if owner != name && pairs.insert((owner, name)) {
+                messages.push(format!(
+                    "{owner} and {name} both ask {server}, which can belong to only one of them. Correct the address, \
+                     or the `ports` of one cluster"
+                ));
+            }
+        }
+    }
+    messages
+}
+
+/// Returns the reason why `name` does not work everywhere, if any.
+fn name_problem(name: &str) -> Option<&'static str> {
+    match name {
+        "." | ".." => Some("a browser takes it for a folder, so the dashboard cannot show it"),
+        _ => name.starts_with('-').then_some("a command takes it for an option, because it begins with a dash"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use crate::ParsedConfig;
+
+    #[test]
+    fn clusters_may_share_an_address_and_are_warned_if_they_share_a_port_too() {
+        let warnings = |node: u8, lines: &str| {
+            let text = format!(
+                "clusters:\n  - {{ name: a, vip: 192.0.2.100, nodes: [{{ name: n, address: 192.0.2.1 }}] }}\n  \
+                 - {{ name: b, nodes: [{{ name: n, address: 192.0.2.{node} }}], {lines} }}\n"
+            );
+            ParsedConfig::new(Path::new("defib.yaml"), &text).finish().unwrap().warnings()
+        };
+        assert_eq!(warnings(2, "vip: 192.0.2.100:6444"), [""; 0], "a load balancer");
+        assert_eq!(warnings(1, "ports: { apiserver: 6444, etcd: 2479, talos: 50001 }"), [""; 0], "forwarded ports");
+        for (node, lines, server) in [
+            (1, "ports: { talos: 50001 }", "192.0.2.1:6443"),
+            (2, "vip: \"[::ffff:c000:201]:6443\"", "192.0.2.1:6443"),
+            (100, "arm: []", "192.0.2.100:6443"),
+        ] {
+            let messages = warnings(node, lines);
+            assert!(
+                messages.len() == 1 && messages[0].starts_with(&format!("a and b both ask {server}")),
+                "{messages:?}"
+            );
+        }
+    }
+}
