@@ -133,7 +133,7 @@ pub fn warnings(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
     told.extend(stepping_back(playbooks));
     told.extend(config.playbooks_dir.as_deref().and_then(playbook::skipped_files_warning));
     told.extend(config.warnings());
-    told.extend(crate::journal::two_journals(&config.journal_dir));
+    told.extend(crate::journal::duplicate_journal_warning(&config.journal_dir));
     told
 }
 

@@ -51,8 +51,8 @@ use crate::compose;
 use crate::config::Config;
 use crate::driver::Driver;
 use crate::hub::Hub;
-use crate::journal::body::{Start, Text};
-use crate::journal::{Body, JournalError, NewRecord, WriteBatch};
+use crate::journal::body::{StartBody, TextBody};
+use crate::journal::{JournalError, NewRecord, RecordBody, WriteBatch};
 use crate::lifeline::Lifelines;
 use crate::logs::Folder;
 use crate::metrics;
@@ -205,7 +205,7 @@ async fn round(
     let settings = compose::settings(&config, playbooks.clone());
     let lasts = listening.is_some();
     let returned = own::journal_returns(without_journal.as_ref().map(|_| config.journal_dir.clone()), clock);
-    let started = Start {
+    let started = StartBody {
         clusters: config.clusters.iter().map(cluster_words).collect(),
         journal: Some(config.journal_dir.display().to_string()),
         listen: Some(config.listen.to_string()),
@@ -215,9 +215,9 @@ async fn round(
             .filter(|one| !one.proof.is_sufficient())
             .map(|one| one.name.clone())
             .collect(),
-        lived_until_ms,
+        last_heartbeat_ms: lived_until_ms,
         interrupted,
-        unended,
+        unfinished_runs: unended,
         damaged,
         without_journal: without_journal.clone(),
         ..started(&settings)
@@ -302,7 +302,7 @@ async fn round(
     if left == Left::Ended {
         driver.ports.systemd.ending();
     }
-    let say = |text: String| driver.ports.life(Body::Ending(Text { text }), clock);
+    let say = |text: String| driver.ports.life(RecordBody::ShuttingDown(TextBody { text }), clock);
     let farewell = last_answers(&awaited, &mut incoming, &mut ends, say).await;
     driver.ports.end(why, farewell, clock);
     drop(running);

@@ -21,7 +21,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use defib::driver::{Driver, Ports};
-use defib::journal::{Journal, Outcome as Row, Reader, records, restore};
+use defib::journal::{IntentOutcome as Row, Journal, JournalReader, records, restore};
 use defib_engine::action::ActionClass;
 use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand as Asked};
 use defib_engine::event::{EngineEvent, StepPermit};
@@ -112,7 +112,7 @@ impl Ports for Child {
         let last = self.crash == CrashAt::After(self.batches);
         let (crash, intents) = (self.crash, !batch.intents.is_empty());
         let (sender, cluster, id) = (self.stored.0.clone(), batch.cluster.clone(), batch.id);
-        self.journal.append(records::rows(&batch, None), move |result| {
+        self.journal.append(records::to_write_batch(&batch, None), move |result| {
             if (last || crash == CrashAt::Durable && intents) && result.is_ok() {
                 die();
             }
@@ -201,7 +201,7 @@ fn child(orders: &Orders) {
         wall: UnixMs(BASE_MS + i64::try_from(s * 1_000).unwrap()),
     };
     let opened = Journal::open(&orders.folder.join("journal"), now(orders.starts_at_s).wall).unwrap();
-    let saved = restore::saved(&opened, None);
+    let saved = restore::load_saved_state(&opened, None);
     let calls = std::fs::OpenOptions::new().append(true).create(true).open(orders.folder.join("calls")).unwrap();
     let kinds: Vec<_> =
         ProbeKind::ALL.into_iter().filter(|k| !matches!(k, ProbeKind::Vip | ProbeKind::Canary)).collect();
@@ -286,7 +286,7 @@ fn calls(folder: &Path) -> usize {
 }
 
 fn outcomes(folder: &Path) -> Vec<Option<Row>> {
-    let intents = Reader::open(&folder.join("journal")).unwrap().intents(100).unwrap();
+    let intents = JournalReader::open(&folder.join("journal")).unwrap().intents(100).unwrap();
     intents.rows.into_iter().rev().map(|intent| intent.outcome).collect()
 }
 

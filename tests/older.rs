@@ -15,8 +15,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use defib::journal::recording::{Line, Recording};
-use defib::journal::{Body, Journal, Reader, restore};
+use defib::journal::recording::{Recording, RecordingLine};
+use defib::journal::{Journal, JournalReader, RecordBody, restore};
 use defib::{compose, daemon::replay, playbook, report::line};
 use defib_engine::event::EngineEvent;
 use defib_engine::ledger::RunEffect;
@@ -69,18 +69,18 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
         let folder = room.path().join("journal");
         std::fs::create_dir(&folder).unwrap();
         std::fs::copy(older(left.commit).join("journal/journal.sqlite"), folder.join("journal.sqlite")).unwrap();
-        let told = |reader: &Reader| {
-            let rows = reader.recent(1_000, &defib::journal::Wanted::default()).unwrap().rows;
+        let told = |reader: &JournalReader| {
+            let rows = reader.query_records(1_000, &defib::journal::RecordFilter::default()).unwrap().rows;
             // States are shown on screens, and have no line.
-            let rows: Vec<_> = rows.iter().filter(|row| !matches!(row.body, Body::State(_))).collect();
+            let rows: Vec<_> = rows.iter().filter(|row| !matches!(row.body, RecordBody::State(_))).collect();
             (rows.len(), rows.iter().filter(|row| line::of(&row.body).is_some()).count())
         };
-        let (rows, lines) = told(&Reader::open(&folder).unwrap());
+        let (rows, lines) = told(&JournalReader::open(&folder).unwrap());
         assert!(rows > 20 && lines >= rows - 10, "{}: {lines} of {rows} rows can be told", left.commit);
 
         let opened = Journal::open(&folder, left.now).unwrap();
-        assert_eq!((opened.memory.bad_intents.count, opened.memory.bad_records.count), (0, 0));
-        let saved = restore::saved(&opened, None);
+        assert_eq!((opened.memory.damaged_intents.count, opened.memory.damaged_records.count), (0, 0));
+        let saved = restore::load_saved_state(&opened, None);
         let [spent] = saved.reservations.as_slice() else { unreachable!("one restart was reserved") };
         assert_eq!((spent.playbook.as_str(), (spent.node.as_str(), spent.effect)), ("restart-apiserver", left.helped));
         assert_eq!((saved.last_run["lab"], saved.last_incident["lab"]), (left.last_run, left.last_incident));
@@ -127,7 +127,8 @@ fn a_flight_recording_is_led_through_the_engine_again() {
 fn what_a_hypervisor_told_of_a_machine_is_read_with_who_stopped_it() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/older/6ca263c/vm-stopped-by-person.recording");
     let recording = Recording::read(&file).unwrap();
-    let turns = recording.lines.iter().filter_map(|line| if let Line::Turn(turn) = line { Some(turn) } else { None });
+    let turns =
+        recording.lines.iter().filter_map(|line| if let RecordingLine::Turn(turn) = line { Some(turn) } else { None });
     let vm = |event: &EngineEvent| match event {
         EngineEvent::Observed(observation) => match &observation.outcome {
             ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) if vm.state == VmState::Stopped => Some((**vm).clone()),

@@ -138,7 +138,7 @@ impl Caller {
 
     /// Whether a process has locked the journal and may listen soon.
     fn starting(&self, waited: Duration) -> bool {
-        waited < LISTENS_WITHIN && journal::holder(&self.journal).is_some()
+        waited < LISTENS_WITHIN && journal::writer_pid(&self.journal).is_some()
     }
 
     async fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, CallError> {
@@ -215,7 +215,7 @@ pub(super) fn unwatched<'a>(config: &Config, watched: impl Iterator<Item = &'a s
 
 /// Reports why a command did not reach the daemon that it needs.
 pub(super) fn unreached(error: &CallError, config: &Config) -> Exit {
-    match (error, journal::holder(&config.journal_dir)) {
+    match (error, journal::writer_pid(&config.journal_dir)) {
         (CallError::Absent(_), Some(pid)) => held(config, pid),
         (CallError::Absent(_), None) if listens(config) => {
             error_line(&format!("defib: {}", without_journal(config)));
@@ -272,7 +272,7 @@ mod tests {
         let absent = caller.get::<u32>("status").await;
         assert!(matches!(absent, Err(CallError::Absent(_))), "{absent:?}");
 
-        let _held = Journal::open_model(folder.path(), UnixMs(0)).unwrap();
+        let _held = Journal::open_simulated(folder.path(), UnixMs(0)).unwrap();
         let listens = async {
             let listener = UnixListener::bind(api::socket(folder.path())).unwrap();
             let (mut stream, _) = listener.accept().await.unwrap();

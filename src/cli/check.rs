@@ -87,7 +87,7 @@ impl Typed {
 }
 
 pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) -> Exit {
-    let watched = crate::journal::holder(&config.journal_dir).is_some();
+    let watched = crate::journal::writer_pid(&config.journal_dir).is_some();
     // The steps in a rehearsal name this command, too.
     if watched && typed.output == Output::Text && typed.wait.is_none() && is_model(&config) {
         error_line("defib: a model has no addresses to look at, so this is what `defib status` shows");
@@ -149,7 +149,7 @@ async fn wait(typed: &Typed, config: &Config, beside: bool, playbooks: Vec<Playb
 /// By cluster, the safety nets that the daemon reports as broken: only the daemon has them. A look does not need the
 /// daemon, and waits for it only briefly.
 async fn broken(config: &Config) -> BTreeMap<ClusterId, String> {
-    if crate::journal::holder(&config.journal_dir).is_none() {
+    if crate::journal::writer_pid(&config.journal_dir).is_none() {
         return BTreeMap::new();
     }
     let answer = timeout(DAEMON_WITHIN, Caller::new(&config.journal_dir).get::<Vec<State>>("status")).await;

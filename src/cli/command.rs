@@ -159,14 +159,14 @@ fn ack_journal(output: Output, config: &Config) -> Exit {
         show(&Answer { version: VERSION, model: false, answer, text, run: None, plans: Vec::new() }, output)
     };
     let by = std::fs::metadata("/proc/self").map_or_else(|_| "unknown".to_owned(), |own| user::user_at_host(own.uid()));
-    match Journal::acknowledge(&config.journal_dir, Clock::start().now().wall, &by) {
+    match Journal::acknowledge_loss(&config.journal_dir, Clock::start().now().wall, &by) {
         Ok(Some(loss)) => {
             let next = "a daemon that runs takes it up within some seconds";
             said(Said::Done, format!("acknowledged: the journal {loss}; {next}"))
         }
         Ok(None) => said(Said::Nothing, "the journal has lost nothing".to_owned()),
         // The process that has locked the journal found nothing missing.
-        Err(error @ JournalError::Held { .. }) => said(Said::Nothing, format!("nothing to acknowledge: {error}")),
+        Err(error @ JournalError::Locked { .. }) => said(Said::Nothing, format!("nothing to acknowledge: {error}")),
         Err(error) => {
             complain(&error);
             Exit::Misuse

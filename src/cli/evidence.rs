@@ -164,7 +164,7 @@ fn kept(found: &Found, journal: &Path) -> Vec<Kept> {
         let one = about(What::Received, Some(&node), found.opened_ms, log.as_ref());
         kept.extend(one.map(|one| Kept { bytes: log.bytes().unwrap_or(0), received: Some(log), ..one }));
     }
-    let recording = |name: &String| recording::of_incident(journal, name, &found.id, UnixMs(found.opened_ms));
+    let recording = |name: &String| recording::find_recording(journal, name, &found.id, UnixMs(found.opened_ms));
     let recordings: BTreeSet<PathBuf> = found.stored_names.iter().filter_map(recording).collect();
     kept.extend(recordings.iter().filter_map(|file| about(What::Recording, None, found.opened_ms, file)));
     kept

@@ -83,7 +83,7 @@ pub(super) fn main(typed: &Typed, config: Config, playbooks: Vec<Playbook>) -> E
     };
     let mut explained = match runtime.block_on(ask(typed, &Caller::new(&config.journal_dir))) {
         Ok(explained) => explained,
-        Err(error @ CallError::Absent(_)) if journal::holder(&config.journal_dir).is_none() => {
+        Err(error @ CallError::Absent(_)) if journal::writer_pid(&config.journal_dir).is_none() => {
             if let Err(exit) = real(&config) {
                 return exit;
             }

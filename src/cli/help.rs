@@ -50,7 +50,7 @@ pub(super) fn first(file: &Path) -> Exit {
     let config = load_config_lenient(file);
     let defib = config.as_ref().map_or_else(|| "defib".to_owned(), again);
     let (now, commands): (String, &[(&str, &str)]) = match &config {
-        Some(config) if crate::journal::holder(&config.journal_dir).is_some() => (
+        Some(config) if crate::journal::writer_pid(&config.journal_dir).is_some() => (
             "It runs on this host.".to_owned(),
             &[
                 ("top", "the live screen"),

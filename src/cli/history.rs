@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Exit, Output, error_line, out, out_json, recorded_cluster, unread, wrapped};
 use crate::config::Config;
-use crate::journal::{IntentRow, JournalError, Reader, RecordRow, Wanted};
+use crate::journal::{IntentRow, JournalError, JournalReader, RecordFilter, RecordRow};
 use crate::report::line;
 use crate::wall_clock;
 
@@ -52,19 +52,20 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
         Ok(cluster) => cluster,
         Err(exit) => return exit,
     };
-    let listed = Reader::open(&config.journal_dir).and_then(|reader| list(typed, cluster.as_deref(), &reader, config));
+    let listed =
+        JournalReader::open(&config.journal_dir).and_then(|reader| list(typed, cluster.as_deref(), &reader, config));
     listed.unwrap_or_else(|error| unread(&error))
 }
 
-fn list(typed: &Typed, cluster: Option<&str>, reader: &Reader, config: &Config) -> Result<Exit, JournalError> {
+fn list(typed: &Typed, cluster: Option<&str>, reader: &JournalReader, config: &Config) -> Result<Exit, JournalError> {
     let limit = usize::try_from(typed.limit).unwrap_or(usize::MAX);
     let (kinds, except) = typed.kinds();
-    let wanted = Wanted { cluster, kinds: &kinds, except: &except, ..Wanted::default() };
+    let wanted = RecordFilter { cluster, kinds: &kinds, excluded_kinds: &except, ..RecordFilter::default() };
     // Counted first, so that rows that a daemon adds meanwhile do not look like older ones.
     let total = reader.count(&wanted)?;
-    let (mut records, intents) = (reader.recent(limit, &wanted)?, reader.intents(limit)?);
+    let (mut records, intents) = (reader.query_records(limit, &wanted)?, reader.intents(limit)?);
     records.rows.reverse();
-    let bad = [records.bad.words("record", "seq"), intents.bad.words("intent", "rowid")];
+    let bad = [records.unreadable.describe("record", "seq"), intents.unreadable.describe("intent", "rowid")];
     let bad: Vec<String> = bad.into_iter().flatten().collect();
     if !bad.is_empty() {
         let journal = config.journal_dir.display();
@@ -83,13 +84,13 @@ fn list(typed: &Typed, cluster: Option<&str>, reader: &Reader, config: &Config) 
     }
     print(&records.rows, config);
     let shown = records.rows.len() as u64;
-    if total > shown + records.bad.count {
+    if total > shown + records.unreadable.count {
         let actions = if typed.actions { "" } else { ", `--actions` only what defib did" };
         error_line(&format!(
             "defib: these are the newest {shown} of {total} lines; `--limit {total}` shows all{actions}"
         ));
     }
-    let blocks = reader.count(&Wanted { cluster, kinds: &[BLOCK], ..Wanted::default() })?;
+    let blocks = reader.count(&RecordFilter { cluster, kinds: &[BLOCK], ..RecordFilter::default() })?;
     if blocks > 0 && !typed.blocks && !typed.actions {
         error_line("defib: blocked playbooks are hidden; `--blocks` shows them");
     } else if total == 0 {
@@ -135,7 +136,7 @@ fn print(rows: &[RecordRow], config: &Config) {
 /// One whole row, so that people can check the sources of a report.
 fn one(seq: i64, output: Output, config: &Config) -> Exit {
     let read = || {
-        let reader = Reader::open(&config.journal_dir)?;
+        let reader = JournalReader::open(&config.journal_dir)?;
         Ok::<_, JournalError>((reader.record(seq)?, reader.is_model()))
     };
     let (page, model) = match read() {
@@ -144,7 +145,7 @@ fn one(seq: i64, output: Output, config: &Config) -> Exit {
     };
     let Some(row) = page.rows.first() else {
         let journal = config.journal_dir.display();
-        error_line(&match page.bad.count {
+        error_line(&match page.unreadable.count {
             0 => format!("defib: the journal in {journal} has no row {seq}: `defib history` shows the newest"),
             _ => format!("defib: row {seq} of the journal in {journal} is damaged: `defib history` shows the others"),
         });
@@ -169,7 +170,7 @@ fn intent_json(intent: &IntentRow) -> Value {
     serde_json::json!({
         "step": intent.step, "run": intent.run, "incident": intent.incident, "cluster": intent.cluster,
         "playbook": intent.playbook, "action": intent.action, "node": intent.node, "class": intent.class,
-        "reserved_at_ms": intent.reserved_at_ms, "outcome": intent.outcome.map(crate::journal::Outcome::name),
+        "reserved_at_ms": intent.reserved_at_ms, "outcome": intent.outcome.map(crate::journal::IntentOutcome::name),
         "detail": intent.detail, "ended_at_ms": intent.ended_at_ms,
     })
 }

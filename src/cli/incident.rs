@@ -2,7 +2,7 @@
 
 use super::{Exit, error_line, recorded_cluster, unread};
 use crate::config::Config;
-use crate::journal::{Bad, Reader, RecordRow};
+use crate::journal::{JournalReader, RecordRow, UnreadableRows};
 use crate::report::incidents::{self, Around, Known, ROWS};
 
 /// The greatest number of incidents in a list.
@@ -30,7 +30,7 @@ pub(super) struct Found {
     /// on, and only the findings from the time before that.
     pub(super) rows: Vec<RecordRow>,
     /// The rows that could not be read.
-    pub(super) damaged: Bad,
+    pub(super) damaged: UnreadableRows,
     /// It happened to a model.
     pub(super) model: bool,
 }
@@ -39,7 +39,7 @@ impl Which {
     /// Finds the incident and reads its rows. Reports an error if there is none, or more than one.
     pub(super) fn find(&self, config: &Config) -> Result<Found, Exit> {
         let cluster = self.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose()?;
-        let reader = Reader::open(&config.journal_dir).map_err(|error| unread(&error))?;
+        let reader = JournalReader::open(&config.journal_dir).map_err(|error| unread(&error))?;
         let nodes = |name: &str| config.clusters.iter().find(|one| one.name == name).map(|one| one.nodes.len());
         let (all, damaged) = incidents::all(&reader, cluster.as_deref(), nodes).map_err(|error| unread(&error))?;
         let one = self.choose(&all, &damaged, config)?;
@@ -52,9 +52,9 @@ impl Which {
     }
 
     /// The incident that the arguments name. `all` has the newest first.
-    fn choose<'a>(&self, all: &'a [Known], damaged: &Bad, config: &Config) -> Result<&'a Known, Exit> {
+    fn choose<'a>(&self, all: &'a [Known], damaged: &UnreadableRows, config: &Config) -> Result<&'a Known, Exit> {
         let journal = config.journal_dir.display();
-        let lost = damaged.words("record", "seq");
+        let lost = damaged.describe("record", "seq");
         let lost = lost.map_or_else(String::new, |rows| format!("; damaged rows may have told of one: {rows}"));
         let Some(newest) = all.iter().find(|one| one.outage).or(all.first()) else {
             error_line(&format!(

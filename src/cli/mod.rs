@@ -33,7 +33,7 @@ use defib_engine::playbook::Playbook;
 
 use crate::compose;
 use crate::config::{ClusterConfig, Config, load_config_lenient};
-use crate::journal::{JournalError, Reader};
+use crate::journal::{JournalError, JournalReader};
 use crate::playbook as playbooks;
 use crate::report::{COLUMNS, wrap};
 use crate::sanitize::{SingleLineWriter, format_error_chain};
@@ -400,7 +400,7 @@ fn known(name: &str, config: &Config) -> Result<(), Exit> {
 /// The name under which the journal is read for `--cluster`. The cluster may have been renamed or removed since.
 fn recorded_cluster(name: &str, config: &Config) -> Result<String, Exit> {
     let recorded = || {
-        let reader = Reader::open(&config.journal_dir).ok()?;
+        let reader = JournalReader::open(&config.journal_dir).ok()?;
         let has_rows = !reader.recent_records(1, Some(name), &[]).ok()?.rows.is_empty();
         if has_rows { Some(name.to_owned()) } else { reader.renames().ok()?.successor(name).map(str::to_owned) }
     };
@@ -410,7 +410,7 @@ fn recorded_cluster(name: &str, config: &Config) -> Result<String, Exit> {
 
 /// Whether the journal belongs to a rehearsal.
 fn is_model(config: &Config) -> bool {
-    Reader::open(&config.journal_dir).is_ok_and(|reader| reader.is_model())
+    JournalReader::open(&config.journal_dir).is_ok_and(|reader| reader.is_model())
 }
 
 /// Refuses a configuration whose journal belongs to a rehearsal. Its addresses are invented, and an answer from one of

@@ -6,7 +6,7 @@ use super::{Exit, error_line, runtime, sentence};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::faults;
-use crate::journal::{Event, Notice};
+use crate::journal::{NoticeBody, NoticeEvent};
 use crate::notify::{Doubt, SendError, seen, tell};
 use crate::sanitize::escape_invisible;
 
@@ -40,16 +40,16 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
 
 async fn test(config: &Config) -> Exit {
     let now = Clock::start().now().wall;
-    let notice = Notice {
+    let notice = NoticeBody {
         key: format!("test/{}", now.0),
-        event: Event::Test,
+        event: NoticeEvent::Test,
         thread: "test".to_owned(),
         since_ms: now.0,
         at_ms: now.0,
         state: "well".to_owned(),
         title: "defib: a test".to_owned(),
         text: "This is a test of defib's notifications. You need to do nothing.".to_owned(),
-        ..Notice::default()
+        ..NoticeBody::default()
     };
     let mut exit = Exit::Well;
     for to in &config.receivers {

@@ -22,7 +22,7 @@ use super::{Exit, Output, again, complain, error_line, known_node, out_json, rea
 use crate::api::{self, CommandRequest, LiftedBy, OTHERWISE, Offer, State};
 use crate::config::{ClusterConfig, Config, OperatingMode};
 use crate::daemon::{self, DaemonError};
-use crate::journal::{self, Body, JournalError, NewRecord};
+use crate::journal::{self, JournalError, NewRecord, RecordBody};
 use crate::report::picture;
 use crate::yaml::suggest_or_list;
 use plan::Wanted;
@@ -160,7 +160,7 @@ pub(super) fn main(typed: Typed, config: Config, playbooks: Vec<Playbook>) -> Ex
         let through = Talk::new(&typed, &caller, &cluster, false, &defib);
         match through.answered().await {
             Ok(()) => return through.whole().await,
-            Err(CallError::Absent(_)) if journal::holder(&config.journal_dir).is_none() => {}
+            Err(CallError::Absent(_)) if journal::writer_pid(&config.journal_dir).is_none() => {}
             Err(error) => return unreached(&error, &config),
         }
         if let Err(exit) = real(&config) {
@@ -277,7 +277,7 @@ async fn alone(
 
 /// After an interruption, shows what defib still waits for, and the result.
 fn tell_the_end(record: &NewRecord) {
-    if let Body::Ending(ending) = &record.body {
+    if let RecordBody::ShuttingDown(ending) = &record.body {
         error_line(&format!("defib: {}", ending.text));
     }
 }
@@ -285,7 +285,7 @@ fn tell_the_end(record: &NewRecord) {
 fn failed(result: Result<(), DaemonError>) -> Option<Exit> {
     match result {
         Ok(()) => Some(Exit::CannotTell),
-        Err(DaemonError::Journal(JournalError::Held { .. })) => None,
+        Err(DaemonError::Journal(JournalError::Locked { .. })) => None,
         Err(error) => {
             complain(&error);
             let why = if let DaemonError::Journal(_) = error {

@@ -21,7 +21,7 @@ use serde_json::json;
 use super::{Exit, Output, complain, error_line, log, out_json, quoted, runtime, show};
 use crate::config::{self, ReceiverConfig};
 use crate::daemon::rehearsal::{self, Played, Rehearsal, Told};
-use crate::journal::Body;
+use crate::journal::RecordBody;
 use crate::report::timeline::{Sentence, Timeline};
 use crate::report::{COLUMNS, line, typed, wrap};
 use crate::yaml::did_you_mean;
@@ -304,7 +304,7 @@ impl Printer {
     /// Takes one event: as a story for people, line by line for programs and with `--all`.
     fn take(&mut self, at: UnixMs, told: Told<'_>) {
         if let Told::Record(record) = told
-            && let Body::Announced(one) = &record.body
+            && let RecordBody::Announced(one) = &record.body
             && self.text
             && self.proposed.take_if(|run| *run == one.run).is_some()
         {

@@ -16,7 +16,7 @@ use super::{Exit, Output, complain, error_line, out, out_json, sentence};
 use crate::api::MODEL;
 use crate::config::{override_disruptive_limit, set_threshold};
 use crate::daemon::replay::{self, Decision, Difference, Played};
-use crate::journal::recording::{Header, Intended, Recording};
+use crate::journal::recording::{RecordedIntent, Recording, RecordingHeader};
 use crate::playbook;
 use crate::report::wrap;
 use crate::wall_clock;
@@ -91,7 +91,10 @@ pub(super) fn main(typed: &Typed) -> Exit {
 }
 
 /// The recorded settings, the changed settings, and the changes in words.
-fn changed(typed: &Typed, header: &Header) -> Result<(FleetSettings, FleetSettings, Vec<String>), Vec<String>> {
+fn changed(
+    typed: &Typed,
+    header: &RecordingHeader,
+) -> Result<(FleetSettings, FleetSettings, Vec<String>), Vec<String>> {
     let texts: Vec<(&str, &str)> = header.playbooks.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
     let load = |folder| playbook::load_recorded(&texts, folder).map_err(|problems| vec![problems.to_string()]);
     let (recorded, mut playbooks) = (load(None)?, load(typed.playbooks.as_deref())?);
@@ -105,9 +108,9 @@ fn changed(typed: &Typed, header: &Header) -> Result<(FleetSettings, FleetSettin
             Some(_) => {}
         }
     }
-    let mut thresholds = header.settings.own.thresholds.clone();
+    let mut thresholds = header.settings.cluster.thresholds.clone();
     let mut disruptive = header.settings.disruptive;
-    let armed: BTreeSet<String> = header.settings.own.allowed_playbooks.iter().chain(&typed.arm).cloned().collect();
+    let armed: BTreeSet<String> = header.settings.cluster.allowed_playbooks.iter().chain(&typed.arm).cloned().collect();
     let before = unfit(&playbooks, &armed, &thresholds);
     for wish in &typed.set {
         match set(wish, &mut playbooks, &mut thresholds, &mut disruptive) {
@@ -203,18 +206,18 @@ fn unknown(name: &str, names: &[&str]) -> String {
 fn tell(recording: &Recording, changes: &[String], played: &Played) {
     let header = &recording.header;
     let time = |now: ClockReading| wall_clock::format_time(now.wall.0);
-    let nodes = header.settings.own.nodes.len();
+    let nodes = header.settings.cluster.nodes.len();
     if header.model {
         out(MODEL);
     }
     sentence(&format!(
         "{} of {}: {nodes} nodes, mode {}, recorded by defib {}",
-        header.incident, header.cluster, header.mode, header.program
+        header.incident, header.cluster, header.mode, header.version
     ));
-    let before = header.opened.mono.since(header.begins.mono);
+    let before = header.opened_at.mono.since(header.begins_at.mono);
     sentence(&format!(
         "begins {}, {} before the incident{}",
-        wall_clock::format_date_time(header.begins.wall.0),
+        wall_clock::format_date_time(header.begins_at.wall.0),
         HumanDuration(before),
         if header.from_start { ", with the program" } else { "" }
     ));
@@ -230,7 +233,7 @@ fn tell(recording: &Recording, changes: &[String], played: &Played) {
     for (at, act) in &played.same {
         sentence(&format!("  {} {}: then and now", time(*at), does(act)));
     }
-    let length = played.until.mono.since(header.begins.mono);
+    let length = played.until.mono.since(header.begins_at.mono);
     if let Some(Difference { at, then, now }) = &played.differs {
         sentence(&format!("  {} differs", time(*at)));
         let sides = [("then", side(then)), ("now", side(now))];
@@ -255,15 +258,15 @@ fn tell(recording: &Recording, changes: &[String], played: &Played) {
         Some(row) => sentence(&format!("from {} on, findings or blocks differ", time(row.at))),
         None => sentence(&format!("the account is the same, row by row ({} rows)", played.rows)),
     }
-    match &recording.ended {
+    match &recording.end_reason {
         Some(why) => sentence(&format!("the recording ends here: {why}")),
         None => sentence("the recording ends early: its defib died, or its disk was full"),
     }
 }
 
 /// Why an action can differ although no setting was changed.
-fn unchanged_difference(header: &Header) -> &'static str {
-    if header.from_start && !header.canaries.is_empty() {
+fn unchanged_difference(header: &RecordingHeader) -> &'static str {
+    if header.from_start && !header.network_checks.is_empty() {
         "no setting was changed: this version of defib decides differently from the one that recorded this"
     } else {
         "no setting was changed: either this version of defib decides differently, or the decision depended on \
@@ -271,7 +274,7 @@ fn unchanged_difference(header: &Header) -> &'static str {
     }
 }
 
-fn does(act: &Intended) -> String {
+fn does(act: &RecordedIntent) -> String {
     format!("{} {}: {}", act.playbook, act.node, act.action)
 }
 
@@ -319,7 +322,7 @@ fn terminal_columns() -> usize {
 
 fn document(recording: &Recording, changes: &[String], played: &Played) -> Value {
     let header = &recording.header;
-    let act = |act: &Intended| json!({"run": act.run, "step": act.step, "playbook": act.playbook, "node": act.node, "action": act.action});
+    let act = |act: &RecordedIntent| json!({"run": act.run, "step": act.step, "playbook": act.playbook, "node": act.node, "action": act.action});
     let decision = |decision: &Decision| match decision {
         Decision::Act(one, passed) => {
             let passed = passed.iter().map(|(check, text)| json!({"check": check, "text": text}));
@@ -334,10 +337,10 @@ fn document(recording: &Recording, changes: &[String], played: &Played) -> Value
     };
     json!({
         "version": crate::api::VERSION, "model": header.model,
-        "cluster": header.cluster, "incident": header.incident, "program": header.program,
+        "cluster": header.cluster, "incident": header.incident, "program": header.version,
         "mode": header.mode.to_string(), "from_start": header.from_start,
-        "begins_at_ms": header.begins.wall.0, "opened_at_ms": header.opened.wall.0, "until_ms": played.until.wall.0,
-        "ended": recording.ended, "turns": played.turns, "changes": changes,
+        "begins_at_ms": header.begins_at.wall.0, "opened_at_ms": header.opened_at.wall.0, "until_ms": played.until.wall.0,
+        "ended": recording.end_reason, "turns": played.turns, "changes": changes,
         "guard_left_out": played.left_out,
         "same": played.same.iter().map(|(at, one)| json!({"at_ms": at.wall.0, "act": act(one)})).collect::<Vec<_>>(),
         "differs": played.differs.as_ref().map(|one| json!({
@@ -359,7 +362,7 @@ mod tests {
     fn two_decisions_stand_beside_one_another_where_there_is_room_and_beneath_where_not() {
         let hold = |text: &str| ("when".to_owned(), text.to_owned(), "in 19s".to_owned());
         let held = side(&Decision::Held(vec![hold("apiserver-down has been open for 1s, 20s are asked")]));
-        let act = Intended {
+        let act = RecordedIntent {
             step: "prod/R-1/1".to_owned(),
             run: "R-1".to_owned(),
             playbook: "restart-kubelet".to_owned(),

@@ -12,7 +12,7 @@ use crate::api::Watched;
 use crate::clock::Clock;
 use crate::compose;
 use crate::config::Config;
-use crate::journal::{alive, holder};
+use crate::journal::{heartbeat, writer_pid};
 use crate::report::postmortem::{Source, logged, made, markdown};
 
 #[derive(Debug, clap::Args)]
@@ -44,7 +44,7 @@ pub(super) fn main(typed: &Typed, config: &Config, playbooks: &[Playbook]) -> Ex
     let about = watched.about(config.mode);
     let harmless = playbooks.iter().filter(|one| one.proof == PlaybookProof::Harmless).map(|one| one.name.clone());
     let harmless: BTreeSet<String> = harmless.collect();
-    let runs = !found.model && holder(&config.journal_dir).is_some();
+    let runs = !found.model && writer_pid(&config.journal_dir).is_some();
     let made = made(Source {
         about,
         incident: &found.id,
@@ -71,7 +71,7 @@ fn known_until(found: &Found, watched: bool, config: &Config) -> i64 {
     let last_ms = found.rows.last().map_or(found.opened_ms, |row| row.at_ms);
     let lived_ms = match (watched, found.model) {
         (true, _) => Some(Clock::start().now().wall.0),
-        (false, false) => alive::lived_until(&config.journal_dir),
+        (false, false) => heartbeat::last_heartbeat_ms(&config.journal_dir),
         (false, true) => None,
     };
     lived_ms.map_or(last_ms, |lived_ms| lived_ms.max(last_ms))

@@ -54,7 +54,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> Exit {
         Err(error) => {
             complain(&error);
             match error {
-                DaemonError::Journal(JournalError::Held { .. }) => Exit::Held,
+                DaemonError::Journal(JournalError::Locked { .. }) => Exit::Held,
                 _ => Exit::Misuse,
             }
         }

@@ -14,7 +14,7 @@ use crate::api::{State, Watched};
 use crate::clock::Clock;
 use crate::compose;
 use crate::config::{Config, OperatingMode};
-use crate::journal::{Reader, RecordRow, alive};
+use crate::journal::{JournalReader, RecordRow, heartbeat};
 use crate::past::{Cluster, Past, Stamp};
 use crate::report::{COLUMNS, line, picture, rows, wrap};
 use crate::wall_clock;
@@ -82,7 +82,7 @@ fn news(answer: &Live) -> Option<Vec<Value>> {
 
 /// Shows one answer. `begin` is called when everything is read, before the first line.
 fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> Exit {
-    let read = Reader::open(&config.journal_dir).and_then(|reader| reader.recent_records(ROWS, None, &[]));
+    let read = JournalReader::open(&config.journal_dir).and_then(|reader| reader.recent_records(ROWS, None, &[]));
     begin();
     let (live, unanswered) = match answer {
         Some(Ok(states)) => (Some(states), None),
@@ -98,7 +98,7 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
         (Err(error), None) => return unread(&error),
     };
     let past = Past::of(rows.iter().rev());
-    let holder = crate::journal::holder(&config.journal_dir);
+    let holder = crate::journal::writer_pid(&config.journal_dir);
     let unwatched = live
         .as_deref()
         .map_or_else(Vec::new, |states| unwatched(config, states.iter().map(|state| state.cluster.as_str())));
@@ -115,7 +115,7 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
         return exit;
     }
     // Without events a daemon writes no row for days, but its sign of life is recent.
-    let last_ms = rows.first().map(|row| row.at_ms).max(alive::lived_until(&config.journal_dir));
+    let last_ms = rows.first().map(|row| row.at_ms).max(heartbeat::last_heartbeat_ms(&config.journal_dir));
     let now_ms = Clock::start().now().wall.0;
     let defib = again(config);
     if let Some(states) = live {
@@ -193,7 +193,7 @@ fn screen(
 fn last_action(past: &Past) -> Option<String> {
     let (cluster, (row, body)) = past.last_action.as_ref()?;
     let worked = past.cluster(cluster).runs.last().filter(|run| {
-        run.ended.as_ref().is_some_and(|(end, run)| end.seq == row.seq && run.end() == Some(RunOutcome::Recovered))
+        run.ended.as_ref().is_some_and(|(end, run)| end.seq == row.seq && run.outcome() == Some(RunOutcome::Recovered))
     });
     let worked = worked.map(|run| format!("{} on {} worked", run.decided.1.playbook, run.decided.1.node));
     let what = worked.or_else(|| line::of(body).map(|line| format!("{} {}", line.label, line.text)))?;
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
 
     fn row(at_ms: i64, kind: &str, body: Value) -> RecordRow {
-        RecordRow::read(at_ms, at_ms, "prod", kind, body)
+        RecordRow::from_columns(at_ms, at_ms, "prod", kind, body)
     }
 
     const NOTHING_OPEN: &str = "? UNKNOWN prod at 00:00:00Z: No finding is open.";
@@ -352,7 +352,7 @@ mod tests {
             ("", "heirs", heirs),
             ("a", "harm", json!({"run": "R-1", "playbook": "reboot", "node": "x"})),
         ];
-        let rows = rows.map(|(cluster, kind, body)| RecordRow::read(0, 0, cluster, kind, body));
+        let rows = rows.map(|(cluster, kind, body)| RecordRow::from_columns(0, 0, cluster, kind, body));
         let harms = |rows: &[RecordRow]| {
             let past = Past::of(rows.iter().rev());
             let of =

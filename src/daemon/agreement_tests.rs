@@ -18,7 +18,7 @@ use crate::api::{self, Frame, Level, Named, State, Watched};
 use crate::daemon::rehearsal::QUIET;
 use crate::driver::{Driver, Ports};
 use crate::hub::Settled;
-use crate::journal::{Body, NewRecord, RecordRow, records};
+use crate::journal::{NewRecord, RecordBody, RecordRow, records};
 use crate::notify::thread::Thread;
 use crate::past::Past;
 use crate::playbook;
@@ -97,7 +97,7 @@ fn play(
         wake = driver.turn(events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
         let Asked { batches, probes, steps, states } = &mut driver.ports;
         for batch in batches.drain(..) {
-            rows.extend(records::rows(&batch, None).records);
+            rows.extend(records::to_write_batch(&batch, None).records);
             let stored = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
             world.tell(Duration::from_millis(2), stored);
         }
@@ -117,8 +117,8 @@ fn play(
         }
     }
     let stored = |(seq, record): (i64, NewRecord)| {
-        let (kind, json) = record.body.columns().unwrap();
-        RecordRow::read(seq, record.at_ms, &record.cluster, &kind, json)
+        let (kind, json) = record.body.to_columns().unwrap();
+        RecordRow::from_columns(seq, record.at_ms, &record.cluster, &kind, json)
     };
     ((1..).zip(rows).map(stored).collect(), seconds)
 }
@@ -188,8 +188,7 @@ fn report_agrees(rows: &[RecordRow], status: &ClusterStatus, (mode, now): (Opera
     let Some(report) = postmortem::made(source) else { return };
     let (level, root) = (Level::of(status), status.root_cause().map(Named::from));
     assert!(report.worst >= level || report.ended_ms.is_some(), "{when}: {level} is not in {report:#?}");
-    let named =
-        |row: &RecordRow| matches!(&row.body, Body::State(one) if one.root.as_ref().map(Named::from) == report.root);
+    let named = |row: &RecordRow| matches!(&row.body, RecordBody::State(one) if one.root.as_ref().map(Named::from) == report.root);
     let past_its_worst = level < report.worst && rows.iter().any(named);
     assert!(report.root == root || past_its_worst, "{when}: status has {root:?}, report {:?}", report.root);
 }
@@ -221,8 +220,8 @@ fn agrees(story: &Story, mode: OperatingMode, playbooks: &[Playbook]) {
         let (is, root) = (api::headline(about, Some(&status)), status.root_cause().map(Named::from));
         assert_eq!((is.state.name(), &root), (&*shown.state, &shown.root.as_ref().map(Named::from)), "{when}");
         // The reason why something is unknown has figures.
-        assert!(is.sentence == shown.sentence || is.state == Level::Unknown, "{when}: {is:#?} {shown:#?}");
-        assert_eq!((is.also, is.affected, is.sure), (shown.also, shown.affected, shown.sure), "{when}");
+        assert!(is.sentence == shown.summary || is.state == Level::Unknown, "{when}: {is:#?} {shown:#?}");
+        assert_eq!((is.also, is.affected, is.sure), (shown.other_causes, shown.affected, shown.confidence), "{when}");
         if let Some(message) = thread.say(&live, now, &[]) {
             assert_eq!((&*message.state, message.root.as_ref().map(Named::from)), (is.state.name(), root), "{when}");
             assert!(message.text.contains(&live.headline.sentence), "{when}: {}", message.text);

@@ -1,6 +1,6 @@
 //! What binds while the program runs: the same pauses, limits and stops that a start would read from the journal now.
 //!
-//! A start and a reload hand them to their heirs in the same way (`journal::heirs`). This does not wait for the
+//! A start and a reload hand them to their heirs in the same way (`journal::successors`). This does not wait for the
 //! journal, and also works without one.
 
 mod host_names;
@@ -20,15 +20,15 @@ use super::Outside;
 use super::ports::Live;
 use crate::config::{ClusterConfig, Config, NodeConfig};
 use crate::driver::Driver;
-use crate::journal::heirs::{self, Heir, Heirs, Machine};
-use crate::journal::{Body, WriteBatch, records, restore};
+use crate::journal::successors::{self, ClusterSuccessor, KnownMachine, SuccessorsBody};
+use crate::journal::{RecordBody, WriteBatch, records, restore};
 
 /// The pauses, limits and stops of all clusters, and the machines to which they belong.
 pub(super) struct Binding {
     saved: SavedState,
     /// The time of the ages in `saved`.
     at: ClockReading,
-    known: Vec<Machine>,
+    known: Vec<KnownMachine>,
     /// The journal lacks a host name or a UUID of `known`.
     unwritten: bool,
     /// When the current turn began.
@@ -37,9 +37,9 @@ pub(super) struct Binding {
 
 impl Binding {
     /// Begins with what the journal remembers.
-    pub(super) fn new(mut saved: SavedState, known: Vec<Machine>, now: ClockReading) -> Binding {
+    pub(super) fn new(mut saved: SavedState, known: Vec<KnownMachine>, now: ClockReading) -> Binding {
         // From now on, no change of the wall clock makes anything older.
-        for (age, at) in restore::ages(&mut saved) {
+        for (age, at) in restore::ages_mut(&mut saved) {
             age.get_or_insert_with(|| now.wall.since(at));
         }
         Binding { saved, at: now, known, unwritten: false, turn: now }
@@ -59,9 +59,9 @@ impl Binding {
     }
 
     /// Goes on with the machines of this configuration. Returns the heirs, and the batch that tells the journal.
-    pub(super) fn follow(&mut self, config: &Config, now: ClockReading) -> (Heirs, WriteBatch) {
-        let watched: Vec<Machine> = config.clusters.iter().flat_map(machines).collect();
-        let (heirs, known) = heirs::follow(&self.known, &watched, self.last_run());
+    pub(super) fn follow(&mut self, config: &Config, now: ClockReading) -> (SuccessorsBody, WriteBatch) {
+        let watched: Vec<KnownMachine> = config.clusters.iter().flat_map(machines).collect();
+        let (heirs, known) = successors::find_successors(&self.known, &watched, self.last_run());
         self.known = known;
         let batch = self.inherit(&heirs, now);
         (heirs, batch)
@@ -72,9 +72,9 @@ impl Binding {
     }
 
     /// Hands pauses, limits and stops to these heirs. Returns the batch that tells the journal.
-    fn inherit(&mut self, heirs: &Heirs, now: ClockReading) -> WriteBatch {
-        heirs::inherit(&mut self.saved, heirs);
-        for Heir { from, to, nodes, .. } in &heirs.heirs {
+    fn inherit(&mut self, heirs: &SuccessorsBody, now: ClockReading) -> WriteBatch {
+        successors::inherit(&mut self.saved, heirs);
+        for ClusterSuccessor { from, to, nodes, .. } in &heirs.successors {
             if from != to {
                 tracing::warn!("the pauses, limits and stops of {from} now bind {to}");
             }
@@ -88,22 +88,22 @@ impl Binding {
     }
 
     /// The watched machines, if one has shown its host name or its UUID since the journal got them.
-    pub(super) fn unwritten(&mut self) -> Option<(i64, Vec<Machine>)> {
+    pub(super) fn unwritten(&mut self) -> Option<(i64, Vec<KnownMachine>)> {
         std::mem::take(&mut self.unwritten).then(|| self.watched(self.turn))
     }
 
-    fn watched(&self, now: ClockReading) -> (i64, Vec<Machine>) {
+    fn watched(&self, now: ClockReading) -> (i64, Vec<KnownMachine>) {
         (now.wall.0, self.known.iter().filter(|one| one.watched).cloned().collect())
     }
 }
 
-fn machines(cluster: &ClusterConfig) -> impl Iterator<Item = Machine> {
-    let machine = |node: &NodeConfig| Machine {
+fn machines(cluster: &ClusterConfig) -> impl Iterator<Item = KnownMachine> {
+    let machine = |node: &NodeConfig| KnownMachine {
         cluster: cluster.name.clone(),
         node: node.name.clone(),
         address: Some(SocketAddr::new(node.address, cluster.ports.apiserver).to_string()),
         watched: true,
-        ..Machine::default()
+        ..KnownMachine::default()
     };
     cluster.nodes.iter().map(machine)
 }
@@ -116,7 +116,7 @@ impl<O: Outside> Driver<Live<O>> {
         settings: &FleetSettings,
         moved: &BTreeSet<ClusterId>,
         now: ClockReading,
-    ) -> Heirs {
+    ) -> SuccessorsBody {
         let (heirs, batch) = self.ports.binding.follow(config, now);
         self.ports.append(batch);
         // Any other cluster has the same machines as before, so it has only handed something down.
@@ -125,7 +125,7 @@ impl<O: Outside> Driver<Live<O>> {
         self.bind(settings, (moved, &changed), now);
         if heirs.has_renames() {
             // The threads for messages and logs follow the new names.
-            self.ports.hub.tell(&records::life(Body::Heirs(heirs.clone()), now.wall));
+            self.ports.hub.tell(&records::process_record(RecordBody::Successors(heirs.clone()), now.wall));
         }
         heirs
     }
@@ -139,7 +139,7 @@ impl<O: Outside> Driver<Live<O>> {
     ) {
         let saved = self.ports.binding.saved(now).clone();
         if let Some(recorder) = &mut self.ports.recorder {
-            recorder.settle(settings, (&saved, now), changed);
+            recorder.reconfigure(settings, (&saved, now), changed);
         }
         self.settle(settings, &saved, (moved, changed), now);
     }

@@ -14,8 +14,8 @@ use super::reload::Loaded;
 use super::thread::Thread;
 use crate::config::{ClusterConfig, Config};
 use crate::hub::Hub;
-use crate::journal::Body;
-use crate::journal::heirs::Heirs;
+use crate::journal::RecordBody;
+use crate::journal::successors::SuccessorsBody;
 use crate::logs::{Folder, Incident, Keeper, Receiver, Senders};
 use crate::observe::worker_addresses;
 
@@ -51,7 +51,7 @@ async fn follow(
     (hub, revision): (&Hub, &mut u64),
     senders: &Senders,
     mut keeper: Keeper,
-) -> Option<Vec<Heirs>> {
+) -> Option<Vec<SuccessorsBody>> {
     let (mut failed, mut current) = (false, Arc::clone(&loaded.borrow()));
     loop {
         if let Ok(changed) = tokio::time::timeout(LOOK_EVERY, loaded.changed()).await {
@@ -60,7 +60,7 @@ async fn follow(
             let mut renames = Vec::new();
             for (newest, record) in hub.records_after(*revision) {
                 *revision = newest;
-                if let Body::Heirs(heirs) = &record.body {
+                if let RecordBody::Successors(heirs) = &record.body {
                     renames.push(heirs.clone());
                 }
             }

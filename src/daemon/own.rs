@@ -11,7 +11,7 @@ use defib_engine::event::{EngineEvent, ObserverHealth};
 use tokio::sync::mpsc;
 
 use crate::clock::Clock;
-use crate::journal::{Journal, alive};
+use crate::journal::{Journal, heartbeat};
 
 const FILE: &str = "pause";
 /// This is the largest error of a gap in the dashboard's strips.
@@ -26,7 +26,7 @@ const LOOK_WITHIN: Duration = Duration::from_secs(2);
 pub(super) async fn live(journal: PathBuf) {
     loop {
         let folder = journal.clone();
-        match tokio::task::spawn_blocking(move || alive::touch(&folder)).await {
+        match tokio::task::spawn_blocking(move || heartbeat::touch(&folder)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::debug!(%error, "no sign of life could be given"),
             Err(_) => return,

@@ -24,9 +24,9 @@ use crate::api;
 use crate::clock::Clock;
 use crate::driver::Ports;
 use crate::hub::{Hub, Owed, Question, Settled};
-use crate::journal::body::Text;
-use crate::journal::recording::Recorder;
-use crate::journal::{Body, Journal, JournalError, NewRecord, WriteBatch, records};
+use crate::journal::body::TextBody;
+use crate::journal::recording::FlightRecorder;
+use crate::journal::{Journal, JournalError, NewRecord, RecordBody, WriteBatch, records};
 use crate::metrics::{self, Gauges};
 use crate::report::layers;
 use crate::report::recorded::StateRows;
@@ -54,14 +54,14 @@ pub(super) struct Live<O> {
     /// Intents without an outcome, by the step's id.
     open: BTreeMap<String, Open>,
     /// Every cluster's layers as they were last written to the journal.
-    levels: BTreeMap<ClusterId, Body>,
+    levels: BTreeMap<ClusterId, RecordBody>,
     /// The layers that have changed since.
-    levels_changed: BTreeMap<ClusterId, Body>,
+    levels_changed: BTreeMap<ClusterId, RecordBody>,
     levels_written_at: Option<MonotonicTime>,
     uptime: Uptime,
     states: StateRows,
     /// `None` without a journal: recordings lie beside it.
-    pub(super) recorder: Option<Recorder>,
+    pub(super) recorder: Option<FlightRecorder>,
     pub(super) binding: Binding,
     pub(super) systemd: Systemd,
 }
@@ -80,7 +80,7 @@ impl<O> Live<O> {
         (journal, answers): (Result<Arc<Journal>, String>, mpsc::Sender<EngineEvent>),
         outside: O,
         (hub, story): (Arc<Hub>, SyncSender<NewRecord>),
-        recorder: Option<Recorder>,
+        recorder: Option<FlightRecorder>,
         binding: Binding,
     ) -> Live<O> {
         Live {
@@ -109,15 +109,20 @@ impl<O> Live<O> {
         EngineEvent::CommandReceived(self.owed.take(question))
     }
 
-    pub(super) fn life(&self, body: Body, clock: Clock) {
-        let record = records::life(body, clock.now().wall);
+    pub(super) fn life(&self, body: RecordBody, clock: Clock) {
+        let record = records::process_record(body, clock.now().wall);
         self.tell(&record);
         self.append(WriteBatch { records: vec![record], ..WriteBatch::default() });
     }
 
     /// Writes an event of the program itself to the journal, then calls `then` with the result.
-    pub(super) fn life_then(&self, body: Body, clock: Clock, then: impl FnOnce(Result<(), String>) + Send + 'static) {
-        let record = records::life(body, clock.now().wall);
+    pub(super) fn life_then(
+        &self,
+        body: RecordBody,
+        clock: Clock,
+        then: impl FnOnce(Result<(), String>) + Send + 'static,
+    ) {
+        let record = records::process_record(body, clock.now().wall);
         self.tell(&record);
         match &self.journal {
             Err(why) => then(Err(why.clone())),
@@ -171,7 +176,7 @@ impl<O> Live<O> {
         }
         let mut batch = WriteBatch::default();
         for (cluster, levels) in std::mem::take(&mut self.levels_changed) {
-            let record = records::life(levels.clone(), now.wall);
+            let record = records::process_record(levels.clone(), now.wall);
             batch.records.push(NewRecord { cluster: cluster.clone(), ..record });
             self.levels.insert(cluster, levels);
         }
@@ -212,15 +217,15 @@ impl<O> Live<O> {
         for (step, Open { cluster, run, action }) in std::mem::take(&mut self.open) {
             let step = StepId(step);
             let outcome = farewell.end_of(&step, why);
-            batch.outcomes.push(records::ended(&step, &outcome, at));
-            let record = records::row(&JournalRecord::Outcome { run, step, action, outcome }, &cluster, at, None);
+            batch.outcomes.push(records::outcome_row(&step, &outcome, at));
+            let record = records::to_row(&JournalRecord::Outcome { run, step, action, outcome }, &cluster, at, None);
             self.tell(&record);
             batch.records.push(record);
         }
         if !batch.outcomes.is_empty() {
             self.append(batch);
         }
-        self.life(Body::Stop(Text { text: format!("ended by {why}") }), clock);
+        self.life(RecordBody::Stop(TextBody { text: format!("ended by {why}") }), clock);
     }
 }
 
@@ -229,7 +234,7 @@ impl<O: Outside> Ports for Live<O> {
         self.written += 1;
         self.binding.wrote(&batch);
         if let Some(recorder) = &mut self.recorder {
-            recorder.wrote(&batch);
+            recorder.record_batch(&batch);
         }
         metrics::written(&batch);
         for record in &batch.records {
@@ -252,7 +257,7 @@ impl<O: Outside> Ports for Live<O> {
         for (step, _) in &batch.outcomes {
             self.open.remove(&step.0);
         }
-        let mut rows = records::rows(&batch, crate::clock::current_boot_time().as_ref());
+        let mut rows = records::to_write_batch(&batch, crate::clock::current_boot_time().as_ref());
         if !rows.intents.is_empty() {
             rows.watched = self.binding.unwritten();
         }
@@ -311,14 +316,14 @@ impl<O: Outside> Ports for Live<O> {
 
     fn takes(&mut self, event: &EngineEvent) {
         if let Some(recorder) = &mut self.recorder {
-            recorder.takes(event);
+            recorder.record_event(event);
         }
     }
 
     fn turns<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
         self.binding.turn = now;
         if let Some(recorder) = &mut self.recorder {
-            recorder.turns(now, due);
+            recorder.record_turn(now, due);
         }
     }
 
@@ -331,7 +336,7 @@ impl<O: Outside> Ports for Live<O> {
 /// what is there instead.
 fn refused(error: &JournalError, taken: &Notify) {
     tracing::error!(error = format_error_chain(error), "the journal did not take what it was told");
-    if error.asks_for_a_start() {
+    if error.requires_restart() {
         taken.notify_one();
     }
 }

@@ -17,9 +17,9 @@ use super::{ANSWERS_MAX, DaemonError, Outside};
 use crate::clock::Clock;
 use crate::driver::Driver;
 use crate::hub::{Hub, Question, Settled};
-use crate::journal::body::Start;
-use crate::journal::recording::Recorder;
-use crate::journal::{Body, Journal, NewRecord};
+use crate::journal::body::StartBody;
+use crate::journal::recording::FlightRecorder;
+use crate::journal::{Journal, NewRecord, RecordBody};
 use crate::sanitize::format_error_chain;
 use crate::web::Listening;
 
@@ -37,7 +37,7 @@ pub(super) struct Parts<'a> {
     pub(super) listening: Option<Listening>,
     /// The thread that prints.
     pub(super) story: SyncSender<NewRecord>,
-    pub(super) started: Start,
+    pub(super) started: StartBody,
 }
 
 pub(super) struct Program<O> {
@@ -76,10 +76,11 @@ impl<O: Outside> Program<O> {
         let outside = outside(&hub)?;
         let begins = clock.now();
         let saved = &binding.saved(begins).clone();
-        let recorder = journal.is_ok().then(|| Recorder::beside(folder, settings, saved, begins, model)).flatten();
+        let recorder =
+            journal.is_ok().then(|| FlightRecorder::beside_journal(folder, settings, saved, begins, model)).flatten();
         let (answers, answered) = mpsc::channel(ANSWERS_MAX);
         let ports = Live::new((journal, answers), outside, (Arc::clone(&hub), story), recorder, binding);
-        ports.life(Body::Start(started), clock);
+        ports.life(RecordBody::Start(started), clock);
         let driver = Driver::new(settings, saved, begins, ports);
         Ok(Program { hub, questions, answered, driver, begins, _served: served })
     }

@@ -36,7 +36,7 @@ use crate::api::{self, Headline, Watched};
 use crate::clock::Clock;
 use crate::config::ReceiverConfig;
 use crate::hub::Settled;
-use crate::journal::body::Start;
+use crate::journal::body::StartBody;
 use crate::journal::{Journal, NewRecord, machines};
 use crate::web::{self, Listening};
 use crate::{metrics, notify};
@@ -141,7 +141,7 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
     let mut ends = signalled()?;
     let (clock, hand) = Clock::simulated(BEGINS);
     hand.set(BEGINS_AT);
-    let journal = Journal::open_model(&rehearsal.journal, clock.now().wall)?.journal;
+    let journal = Journal::open_simulated(&rehearsal.journal, clock.now().wall)?.journal;
     let Rehearsal { story, settings, seed, .. } = &rehearsal;
     let mut listening = None;
     if let Some(address) = rehearsal.listen {
@@ -237,7 +237,7 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
                 let about = watched.about(settings.mode);
                 played.headline = Some(api::headline(about, Some(status)));
                 // A virtual machine may have used much CPU time then, and little now.
-                let figures = machines::figures(played.records.iter().map(|record| &record.body));
+                let figures = machines::node_metrics(played.records.iter().map(|record| &record.body));
                 let then = ClusterStatus { node_metrics: figures, ..ClusterStatus::default() };
                 played.prevention = prevention(story, &watched.nodes, |key| api::steps(about, &then, key));
             }
@@ -295,12 +295,12 @@ fn settled(settings: &FleetSettings) -> Settled {
     Settled { watched: watched.collect(), model: true, canaries: true, ..super::settled::of_program(settings) }
 }
 
-fn started(rehearsal: &Rehearsal) -> Start {
+fn started(rehearsal: &Rehearsal) -> StartBody {
     let settings = &rehearsal.settings;
     let clusters = settings.clusters.iter().map(|(name, one)| format!("{name} ({} nodes, vip {VIP})", one.nodes.len()));
-    Start {
+    StartBody {
         model: true,
-        story: Some(rehearsal.story.name.to_owned()),
+        scenario: Some(rehearsal.story.name.to_owned()),
         seed: Some(rehearsal.seed),
         clusters: clusters.collect(),
         journal: Some(rehearsal.journal.display().to_string()),

@@ -26,7 +26,7 @@ use crate::config::changes::{check_reloadable, list_changes};
 use crate::config::{ClusterConfig, Config, ReceiverConfig};
 use crate::driver::Driver;
 use crate::hub::{Hub, Reload};
-use crate::journal::{Body, Journal, body};
+use crate::journal::{Journal, RecordBody, body};
 use crate::logs::Folder;
 use crate::yaml::YamlErrors;
 use crate::{compose, faults, file, keys, metrics, notify, playbook};
@@ -148,8 +148,8 @@ impl Running {
         let row = |changes: Vec<String>, refused| {
             let config = &loaded.config;
             let watched = config.clusters.iter().map(|cluster| cluster.name.clone()).collect();
-            Body::Reload(body::Reload {
-                by,
+            RecordBody::Reload(body::ReloadBody {
+                requested_by: by,
                 file: file.clone(),
                 changes,
                 refused,

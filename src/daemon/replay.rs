@@ -24,8 +24,10 @@ use defib_engine::status::ClusterStatus;
 use defib_engine::time::ClockReading;
 
 use crate::driver::{Driver, Ports};
-use crate::journal::recording::{Header, Intended, Line, Recording, Told, Turn, Wrote};
-use crate::journal::{Body, records};
+use crate::journal::recording::{
+    RecordedBatch, RecordedIntent, RecordedRow, RecordedTurn, Recording, RecordingHeader, RecordingLine,
+};
+use crate::journal::{RecordBody, records};
 
 /// The result of a replay.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,7 +37,7 @@ pub struct Played {
     /// The time of the last turn.
     pub until: ClockReading,
     /// Actions since the incident opened that are the same as in the recording, each with its time.
-    pub same: Vec<(ClockReading, Intended)>,
+    pub same: Vec<(ClockReading, RecordedIntent)>,
     /// The first difference. The replay ended there.
     pub differs: Option<Difference>,
     /// The number of records that were compared: from the opening of the incident to the first difference.
@@ -61,7 +63,7 @@ pub struct Difference {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Decision {
     /// This action was done, after these checks: name and figures.
-    Act(Intended, Vec<(String, String)>),
+    Act(RecordedIntent, Vec<(String, String)>),
     /// The action was blocked by these checks: name, reason, and until when.
     Held(Vec<(String, String, String)>),
     /// There is no playbook with this name.
@@ -74,22 +76,22 @@ pub struct RowDifference {
     /// When.
     pub at: ClockReading,
     /// The recorded one.
-    pub then: Option<Told>,
+    pub then: Option<RecordedRow>,
     /// The replay's.
-    pub now: Option<Told>,
+    pub now: Option<RecordedRow>,
 }
 
 /// The settings of a recording, with these playbooks.
 #[must_use]
-pub fn settings(header: &Header, playbooks: Vec<Playbook>) -> FleetSettings {
+pub fn settings(header: &RecordingHeader, playbooks: Vec<Playbook>) -> FleetSettings {
     FleetSettings {
         mode: header.mode,
-        clusters: BTreeMap::from([(header.cluster.clone(), header.settings.own.clone())]),
-        network_checks: header.canaries.clone(),
+        clusters: BTreeMap::from([(header.cluster.clone(), header.settings.cluster.clone())]),
+        network_checks: header.network_checks.clone(),
         playbooks,
         disruption_limits: header.settings.disruptive,
         one_shot: false,
-        guards: GuardSet::of_recording(&header.settings.own.enabled_probes),
+        guards: GuardSet::of_recording(&header.settings.cluster.enabled_probes),
     }
 }
 
@@ -101,13 +103,13 @@ pub fn play(recording: &Recording, recorded: &FleetSettings, changed: &FleetSett
     let header = &recording.header;
     let turns = turns(&recording.lines);
     let mut player = Player::new(header, changed);
-    let (until, left_out) = (header.begins, changed.guards.disabled_guard());
+    let (until, left_out) = (header.begins_at, changed.guards.disabled_guard());
     let mut played = Played { turns: 0, until, same: Vec::new(), differs: None, rows: 0, row_differs: None, left_out };
     for (turn, wrote) in &turns {
         player.turn(turn, wrote);
         let at = turn.now;
         (played.turns, played.until) = (played.turns + 1, at);
-        let counts = at.mono >= header.opened.mono;
+        let counts = at.mono >= header.opened_at.mono;
         let sides = (&mut player.then, &mut player.now);
         compare_rows(&mut played, at, sides, counts);
         let sides = (&mut player.then, &mut player.now);
@@ -125,12 +127,12 @@ pub fn play(recording: &Recording, recorded: &FleetSettings, changed: &FleetSett
 }
 
 /// Every turn with the records of that turn. Records before the first turn belong to a turn that was dropped.
-fn turns(lines: &[Line]) -> Vec<(&Turn, Vec<&Wrote>)> {
-    let mut turns: Vec<(&Turn, Vec<&Wrote>)> = Vec::new();
+fn turns(lines: &[RecordingLine]) -> Vec<(&RecordedTurn, Vec<&RecordedBatch>)> {
+    let mut turns: Vec<(&RecordedTurn, Vec<&RecordedBatch>)> = Vec::new();
     for line in lines {
         match (line, turns.last_mut()) {
-            (Line::Turn(turn), _) => turns.push((turn, Vec::new())),
-            (Line::Wrote(wrote), Some((_, all))) => all.push(wrote),
+            (RecordingLine::Turn(turn), _) => turns.push((turn, Vec::new())),
+            (RecordingLine::Batch(wrote), Some((_, all))) => all.push(wrote),
             _ => {}
         }
     }
@@ -148,14 +150,14 @@ struct Player<'a> {
 }
 
 impl<'a> Player<'a> {
-    fn new(header: &'a Header, settings: &FleetSettings) -> Player<'a> {
-        let driver = Driver::new(settings, &header.saved.0, header.begins, Desk::default());
+    fn new(header: &'a RecordingHeader, settings: &FleetSettings) -> Player<'a> {
+        let driver = Driver::new(settings, &header.saved.0, header.begins_at, Desk::default());
         let answers = settings.guards.disabled_guard().map(|_| BTreeMap::new());
         Player { cluster: &header.cluster, driver, then: Side::default(), now: Side::default(), answers }
     }
 
     /// Plays one turn.
-    fn turn(&mut self, turn: &Turn, wrote: &[&Wrote]) {
+    fn turn(&mut self, turn: &RecordedTurn, wrote: &[&RecordedBatch]) {
         let Player { cluster, driver, then, now, answers } = self;
         [&mut *then, &mut *now].into_iter().for_each(Side::turns);
         let mut events = fitted(turn, cluster, (then, now));
@@ -166,15 +168,15 @@ impl<'a> Player<'a> {
         driver.turn(events, turn.now);
         for batch in driver.ports.batches.drain(..) {
             now.wrote(batch.id);
-            let rows = records::rows(&batch, None);
-            let steps = rows.intents.into_iter().map(|row| Intended {
+            let rows = records::to_write_batch(&batch, None);
+            let steps = rows.intents.into_iter().map(|row| RecordedIntent {
                 step: row.step,
                 run: row.run,
                 playbook: row.playbook,
                 node: row.node,
                 action: row.action,
             });
-            now.takes(rows.records.iter().map(|row| Told::from(&row.body)), steps);
+            now.takes(rows.records.iter().map(|row| RecordedRow::from(&row.body)), steps);
         }
         for wrote in wrote {
             then.wrote(wrote.batch);
@@ -183,13 +185,13 @@ impl<'a> Player<'a> {
     }
 
     /// The action that was done, or why this engine does not do the `other` action.
-    fn decision(&mut self, own: Option<Decision>, other: Option<&Intended>, at: ClockReading) -> Decision {
+    fn decision(&mut self, own: Option<Decision>, other: Option<&RecordedIntent>, at: ClockReading) -> Decision {
         own.or_else(|| Some(self.why_not(other?, at))).unwrap_or(Decision::Held(Vec::new()))
     }
 
     /// What blocks this action here. The engine's records only show blocks of playbooks that would otherwise run, and
     /// its status only those that an open finding calls for. A preview shows all of them.
-    fn why_not(&mut self, act: &Intended, at: ClockReading) -> Decision {
+    fn why_not(&mut self, act: &RecordedIntent, at: ClockReading) -> Decision {
         let wish = RecoveryRequest {
             cluster: self.cluster.clone(),
             playbook: Some(act.playbook.clone()),
@@ -243,7 +245,7 @@ fn repeat(
 }
 
 /// The turn's events, with the numbers of this engine's batches and steps.
-fn fitted(turn: &Turn, cluster: &ClusterId, (then, now): (&mut Side, &mut Side)) -> Vec<EngineEvent> {
+fn fitted(turn: &RecordedTurn, cluster: &ClusterId, (then, now): (&mut Side, &mut Side)) -> Vec<EngineEvent> {
     let mut events = Vec::new();
     // Batches that the recording does not have are answered at once, like the recorded ones.
     if then.unanswered.is_empty() {
@@ -285,8 +287,8 @@ struct Side {
     /// The ids of all steps, in order.
     steps: Vec<String>,
     /// The records and steps of this turn.
-    rows: Vec<Told>,
-    acts: Vec<Intended>,
+    rows: Vec<RecordedRow>,
+    acts: Vec<RecordedIntent>,
     /// The checks that a run passed, by the run's id.
     passed: BTreeMap<String, Vec<(String, String)>>,
 }
@@ -297,10 +299,10 @@ impl Side {
         self.unanswered.insert(batch);
     }
 
-    fn takes(&mut self, rows: impl Iterator<Item = Told>, steps: impl Iterator<Item = Intended>) {
+    fn takes(&mut self, rows: impl Iterator<Item = RecordedRow>, steps: impl Iterator<Item = RecordedIntent>) {
         for row in rows {
-            if let Body::Decision(one) = Body::read(&row.kind, &row.body) {
-                self.passed.insert(one.run, one.passed.into_iter().map(|one| (one.check, one.text)).collect());
+            if let RecordBody::Decision(one) = RecordBody::from_columns(&row.kind, &row.body) {
+                self.passed.insert(one.run, one.passed_checks.into_iter().map(|one| (one.check, one.text)).collect());
             }
             self.rows.push(row);
         }
@@ -317,7 +319,7 @@ impl Side {
     }
 
     /// The action, with the checks that its run passed.
-    fn did(&self, act: &Intended) -> Decision {
+    fn did(&self, act: &RecordedIntent) -> Decision {
         Decision::Act(act.clone(), self.passed.get(&act.run).cloned().unwrap_or_default())
     }
 }
@@ -328,14 +330,14 @@ fn compare_acts(
     at: ClockReading,
     (then, now): (&mut Side, &mut Side),
     counts: bool,
-) -> Option<(Option<Intended>, Option<Intended>)> {
+) -> Option<(Option<RecordedIntent>, Option<RecordedIntent>)> {
     let (recorded, made) = (std::mem::take(&mut then.acts), std::mem::take(&mut now.acts));
     if !counts {
         return None;
     }
     for place in 0..recorded.len().max(made.len()) {
         let (was, is) = (recorded.get(place), made.get(place));
-        let what = |act: &Intended| (act.playbook.clone(), act.node.clone(), act.action.clone());
+        let what = |act: &RecordedIntent| (act.playbook.clone(), act.node.clone(), act.action.clone());
         if was.map(what) != is.map(what) {
             return Some((was.cloned(), is.cloned()));
         }

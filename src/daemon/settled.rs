@@ -7,7 +7,7 @@ use crate::api::Watched;
 use crate::compose;
 use crate::config::{ClusterConfig, Config};
 use crate::hub::Settled;
-use crate::journal::body::Start;
+use crate::journal::body::StartBody;
 
 /// The current settings, for readers.
 pub(super) fn settled(config: &Config, settings: &FleetSettings, without_journal: Option<String>) -> Settled {
@@ -30,13 +30,15 @@ pub(super) fn of_program(settings: &FleetSettings) -> Settled {
 }
 
 /// The part of the `start` row that describes the program and its settings, without its clusters.
-pub(super) fn started(settings: &FleetSettings) -> Start {
-    Start {
+pub(super) fn started(settings: &FleetSettings) -> StartBody {
+    StartBody {
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         mode: settings.mode.to_string(),
-        armed: Some(settings.clusters.values().flat_map(|cluster| cluster.allowed_playbooks.iter().cloned()).collect()),
-        ..Start::default()
+        allowed_playbooks: Some(
+            settings.clusters.values().flat_map(|cluster| cluster.allowed_playbooks.iter().cloned()).collect(),
+        ),
+        ..StartBody::default()
     }
 }
 

@@ -10,7 +10,7 @@ use defib_engine::observation::ClusterId;
 use defib_engine::time::{ClockReading, MonotonicTime};
 
 use crate::api::Level;
-use crate::journal::Day;
+use crate::journal::DailyUptime;
 
 const WRITE_EVERY: Duration = Duration::from_secs(60);
 /// If more time passes at once, defib itself stood still, and saw nothing.
@@ -40,14 +40,14 @@ impl Uptime {
     }
 
     /// The minutes up to now. From then on, only the clusters that are `watched` count.
-    pub(super) fn take(&mut self, now: ClockReading, watched: impl Fn(&ClusterId) -> bool) -> Vec<Day> {
+    pub(super) fn take(&mut self, now: ClockReading, watched: impl Fn(&ClusterId) -> bool) -> Vec<DailyUptime> {
         for (cluster, state) in std::mem::take(&mut self.states) {
             self.count(&cluster, state, now);
             self.states.extend(watched(&cluster).then_some((cluster, (state.0, now.mono))));
         }
         self.taken_at = now.mono;
         let minutes = |ms: i64| ms as f64 / 60_000.0;
-        let day = |((cluster, day), (watched, outage))| Day {
+        let day = |((cluster, day), (watched, outage))| DailyUptime {
             cluster,
             day,
             watched_minutes: minutes(watched),

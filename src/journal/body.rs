@@ -3,9 +3,9 @@
 //! As JSON it is `{"kind": "finding", "body": {"finding": "vip-lost", …}}`; the journal keeps kind and body in
 //! separate columns. Later versions may add keys to a kind, but never rename or remove one. So each key has a default
 //! here, for rows of older versions. Keys of later versions stay in the row's own JSON
-//! ([`RecordRow::json`](super::RecordRow)). Kinds of later versions are read as [`Body::Other`].
+//! ([`RecordRow::json`](super::RecordRow)). Kinds of later versions are read as [`RecordBody::Other`].
 
-mod meaning;
+mod accessors;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,57 +13,61 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::changed::Changed;
-use super::heirs::Heirs;
-use super::notice::{Delivered, Notice};
+use super::changed::ChangedBody;
+use super::notice::{DeliveredBody, NoticeBody};
+use super::successors::SuccessorsBody;
 
 /// The contents of a row, by its kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", content = "body", rename_all = "kebab-case")]
-pub enum Body {
-    /// The program began.
-    Start(Start),
-    /// A configuration was loaded while the program runs, or refused.
-    Reload(Reload),
+pub enum RecordBody {
+    /// The process started.
+    Start(StartBody),
+    /// A configuration reload was applied or refused.
+    Reload(ReloadBody),
     /// Clusters or nodes were renamed, added or removed.
-    Heirs(Heirs),
-    /// What an ending program waits for, or stops waiting for.
-    Ending(Text),
-    /// The program ended.
-    Stop(Text),
-    /// A person acknowledged that the journal lost data.
-    Journal(Acknowledged),
+    #[serde(rename = "heirs")]
+    Successors(SuccessorsBody),
+    /// What a process that is shutting down waits for, or stops waiting for.
+    #[serde(rename = "ending")]
+    ShuttingDown(TextBody),
+    /// The process exited.
+    Stop(TextBody),
+    /// An operator acknowledged that the journal lost data.
+    #[serde(rename = "journal")]
+    LossAcknowledged(LossAckBody),
     /// Each layer's level by its name: `well`, `unknown`, `risk`, `degraded` or `outage`.
     Layers(BTreeMap<String, String>),
     /// What `defib status` showed of a cluster from then on.
-    State(Box<State>),
+    State(Box<StateBody>),
     /// A finding was raised or cleared.
-    Finding(Finding),
+    Finding(FindingBody),
     /// An incident opened, changed or closed.
-    Incident(Incident),
-    /// A check began to block a playbook, or stopped.
-    Hold(Hold),
+    Incident(IncidentBody),
+    /// A check started or stopped blocking a playbook.
+    #[serde(rename = "hold")]
+    Blocker(BlockerBody),
     /// A run was chosen. It starts after a while, unless somebody pauses it.
-    Announced(Announced),
+    Announced(AnnouncedBody),
     /// A run was chosen, and its step is being reserved.
-    Decision(Decision),
+    Decision(DecisionBody),
     /// A step ended.
-    Outcome(Acted),
+    Outcome(OutcomeBody),
     /// A run ended.
-    Run(Run),
+    Run(RunBody),
     /// The cluster got worse after a step.
-    Harm(Harm),
-    /// A person gave a command that changes something.
-    Command(Command),
-    /// The way to the API servers changed.
-    Route(Route),
+    Harm(HarmBody),
+    /// An operator issued a command that changes state.
+    Command(CommandBody),
+    /// The route to the API servers changed.
+    Route(RouteBody),
     /// Somebody changed something in the cluster.
-    Changed(Changed),
-    /// A message to people.
-    Notice(Notice),
-    /// A receiver has a message.
-    Delivered(Delivered),
-    /// A kind that this program does not know, or a body that does not fit its kind, as it was written.
+    Changed(ChangedBody),
+    /// A notification for operators.
+    Notice(NoticeBody),
+    /// A notification was delivered to a receiver.
+    Delivered(DeliveredBody),
+    /// A kind that this version does not know, or a body that does not match its kind, as it was written.
     #[serde(untagged)]
     Other {
         /// The kind.
@@ -76,63 +80,68 @@ pub enum Body {
 /// A text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Text {
+pub struct TextBody {
     /// The text.
     pub text: String,
 }
 
-/// The program's start: what it watches, what it may do, and what the process before left behind.
+/// The start of the process: what it monitors, what it may do, and what the previous process left behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Start {
-    /// The process.
+pub struct StartBody {
+    /// The process ID.
     pub pid: u32,
-    /// The program's version.
+    /// defib's version.
     pub version: String,
     /// `observe`, `ask` or `act`.
     pub mode: String,
-    /// The clusters in words, each with its nodes and its VIP.
+    /// A description of each cluster, with its nodes and its VIP.
     pub clusters: Vec<String>,
-    /// The journal's folder.
+    /// The journal's directory.
     pub journal: Option<String>,
     /// Where the dashboard is served.
     pub listen: Option<String>,
-    /// The playbooks that may run. `None`: an older program did not write them.
-    pub armed: Option<BTreeSet<String>>,
+    /// The playbooks that may run. `None` if an older version did not record them.
+    #[serde(rename = "armed")]
+    pub allowed_playbooks: Option<BTreeSet<String>>,
     /// The playbooks that were never tested on real components.
     pub unproven: BTreeSet<String>,
-    /// When the process before gave its last sign of life, Unix milliseconds.
-    pub lived_until_ms: Option<i64>,
-    /// The steps that the process before left under way.
+    /// The previous process's last heartbeat, Unix milliseconds.
+    #[serde(rename = "lived_until_ms")]
+    pub last_heartbeat_ms: Option<i64>,
+    /// The steps that the previous process left in progress.
     pub interrupted: Vec<String>,
-    /// The runs whose end the process before did not write, as `cluster/run`.
-    pub unended: Vec<String>,
-    /// The rows of the journal that are damaged, in words.
+    /// The runs whose end the previous process did not record, as `cluster/run`.
+    #[serde(rename = "unended")]
+    pub unfinished_runs: Vec<String>,
+    /// A description of the damaged journal rows.
     pub damaged: Option<String>,
     /// Why there is no journal. `None`: there is one.
     pub without_journal: Option<String>,
-    /// The clusters are a model, played by `defib rehearse`.
+    /// The clusters are simulated by `defib rehearse`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub model: bool,
-    /// The story that is played.
+    /// The simulated scenario.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub story: Option<String>,
+    #[serde(rename = "story")]
+    pub scenario: Option<String>,
     /// The seed of the rehearsal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seed: Option<u64>,
 }
 
-/// A configuration was loaded while the program runs, or refused.
+/// A configuration reload that was applied or refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Reload {
-    /// Who asked for it.
-    pub by: String,
+pub struct ReloadBody {
+    /// Who requested the reload.
+    #[serde(rename = "by")]
+    pub requested_by: String,
     /// The configuration's file.
     pub file: String,
     /// The changes, or the problems, each on its own line.
     pub changes: Vec<String>,
-    /// It was refused, and nothing has changed.
+    /// The reload was refused, and nothing has changed.
     pub refused: bool,
     /// The mode from then on: `observe`, `ask` or `act`.
     pub mode: String,
@@ -140,47 +149,50 @@ pub struct Reload {
     pub watched: Vec<String>,
 }
 
-/// A person acknowledged a lost journal.
+/// An operator acknowledged a lost journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Acknowledged {
-    /// Who.
-    pub by: String,
-    /// What was lost, in words.
+pub struct LossAckBody {
+    /// The operator.
+    #[serde(rename = "by")]
+    pub operator: String,
+    /// A description of what was lost.
     pub text: String,
 }
 
 /// A finding by its name and its scope: a node, or `cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Named {
+pub struct FindingRef {
     /// The finding.
     pub finding: String,
     /// The node, or `cluster`.
     pub scope: String,
 }
 
-/// What `defib status` showed of a cluster, with the figures of that moment.
+/// What `defib status` showed for a cluster, with the metrics of that moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct State {
+pub struct StateBody {
     /// `well`, `unknown`, `risk`, `degraded` or `outage`.
     pub state: String,
-    /// What that meant for people.
-    pub sentence: String,
+    /// What the state meant for users.
+    #[serde(rename = "sentence")]
+    pub summary: String,
     /// Since when, Unix milliseconds.
     pub since_ms: Option<i64>,
     /// The worst incident.
     pub incident: Option<String>,
-    /// Its root.
-    pub root: Option<Named>,
-    /// The root in a sentence, with its figures.
+    /// The incident's root cause.
+    pub root: Option<FindingRef>,
+    /// The root cause in one sentence, with its measured values.
     pub cause: Option<String>,
     /// What changed in the hour before.
     pub changed: Option<String>,
-    /// How sure defib was of it: `certain`, `likely` or `unsure`.
+    /// defib's confidence in the root cause: `certain`, `likely` or `unsure`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub sure: Option<String>,
+    #[serde(rename = "sure")]
+    pub confidence: Option<String>,
     /// The workers on one line, if one was lost then or shortly before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workers: Option<String>,
@@ -188,37 +200,42 @@ pub struct State {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affected: Option<String>,
     /// The findings between the root and the outage.
-    pub effects: Vec<Named>,
+    pub effects: Vec<FindingRef>,
     /// What else had to be repaired.
-    pub also: Vec<String>,
-    /// What a person could do.
-    pub next: Vec<String>,
-    /// The findings that come and go, and were absent.
-    pub passing: Vec<Named>,
-    /// The grid, by layer and scope: each cell's level and word.
+    #[serde(rename = "also")]
+    pub other_causes: Vec<String>,
+    /// What an operator could do.
+    #[serde(rename = "next")]
+    pub next_steps: Vec<String>,
+    /// The flapping findings that were absent.
+    #[serde(rename = "passing")]
+    pub flapping_absent: Vec<FindingRef>,
+    /// The grid, by layer and scope: each cell's level and label.
     pub cells: BTreeMap<String, BTreeMap<String, (String, String)>>,
-    /// The losses that could not be excluded, a text for each reason.
+    /// The failures that could not be ruled out, one text per reason.
     pub unchecked: Vec<String>,
-    /// The node that answered at the VIP.
+    /// The node that responded at the VIP.
     pub vip_holder: Option<String>,
     /// The nodes whose API servers were ready, the best first.
     pub ready: Vec<String>,
     /// The playbooks that were ready or blocked, a line for each reason.
     pub playbooks: Vec<String>,
     /// The pauses by a file or a window. A command's pause has its own row.
-    pub pauses: Vec<Pause>,
+    pub pauses: Vec<PauseEntry>,
 }
 
-/// A pause in force.
+/// An active pause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pause {
+pub struct PauseEntry {
     /// The kind of pause: `command`, `file` or `window`.
     pub kind: String,
     /// The lowest class of playbook that it blocks: `harmless`, `service` or `disruptive`.
-    pub holds: String,
-    /// Who asked for it.
-    pub by: String,
-    /// Why.
+    #[serde(rename = "holds")]
+    pub blocks_from: String,
+    /// Who requested the pause.
+    #[serde(rename = "by")]
+    pub requested_by: String,
+    /// The reason.
     pub reason: String,
     /// Unix milliseconds.
     pub since_ms: i64,
@@ -229,12 +246,12 @@ pub struct Pause {
 /// Whether a condition began or ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Change {
+pub enum ConditionChange {
     /// It began.
     Raised,
     /// It ended.
     Cleared,
-    /// A word that this program does not know.
+    /// A value that this version does not know.
     #[serde(untagged)]
     Other(String),
 }
@@ -242,66 +259,72 @@ pub enum Change {
 /// A finding was raised or cleared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Finding {
+pub struct FindingBody {
     /// Its name.
     pub finding: String,
     /// The node, or `cluster`.
     pub scope: String,
     /// Whether it was raised or cleared.
-    pub change: Change,
-    /// It was opened because it comes and goes. It never lasted long enough to open otherwise.
-    pub passes: bool,
+    pub change: ConditionChange,
+    /// The finding opened because it is flapping. No single occurrence lasted long enough to open it.
+    #[serde(rename = "passes")]
+    pub flapping: bool,
     /// The evidence.
     pub text: String,
-    /// The number of the node's virtual machine at that time, if a hypervisor was asked.
+    /// The node's VM ID at that time, if a hypervisor was probed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub vm: Option<u64>,
-    /// The virtual machine that used the most CPU time of the host then, if a hypervisor was asked.
+    #[serde(rename = "vm")]
+    pub vm_id: Option<u64>,
+    /// The VM that used the most CPU time on the host then, if a hypervisor was probed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub neighbour: Option<u64>,
-    /// What the other placeholders in its steps for people stood for then, by name.
+    #[serde(rename = "neighbour")]
+    pub busiest_guest_id: Option<u64>,
+    /// The values of the other placeholders in the operator's steps at that time, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub values: BTreeMap<String, String>,
+    #[serde(rename = "values")]
+    pub template_vars: BTreeMap<String, String>,
 }
 
 /// The state of an incident from then on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Incident {
+pub struct IncidentBody {
     /// Its id, such as `I-7`.
     pub incident: String,
-    /// Its state as a word: see [`Incident::is`].
+    /// The name of its state: see [`IncidentBody::has_state`].
     pub state: String,
     /// The finding at its root; `None` once it is closed.
     pub root: Option<String>,
     /// That finding's scope.
     pub root_scope: Option<String>,
     /// Its open findings.
-    pub findings: Vec<Named>,
-    /// What changed, in words.
+    pub findings: Vec<FindingRef>,
+    /// A description of the change.
     pub text: String,
 }
 
-/// A check began to block a playbook on a node, or stopped.
+/// A check started or stopped blocking a playbook on a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Hold {
+pub struct BlockerBody {
     /// The playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
     /// The check.
     pub check: String,
-    /// Whether the block began or ended.
-    pub change: Change,
-    /// The reason, with figures.
+    /// Whether the blocker was raised or cleared.
+    pub change: ConditionChange,
+    /// The reason, with measured values.
     pub text: String,
-    /// Until when, in words.
-    pub lifts: String,
+    /// A description of what clears the blocker.
+    #[serde(rename = "lifts")]
+    pub unblock_condition: String,
     /// The playbook has nothing to do on this node, so it is not blocked there.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub elsewhere: bool,
-    /// The mode `act` and a permission in the configuration would lift it.
+    #[serde(rename = "elsewhere")]
+    pub not_applicable: bool,
+    /// Mode `act` and a permission in the configuration would clear the blocker.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_permission: bool,
 }
@@ -309,93 +332,96 @@ pub struct Hold {
 /// A run that starts after a while.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Announced {
+pub struct AnnouncedBody {
     /// Its id, such as `R-3`.
     pub run: String,
     /// The playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
-    /// When it starts, in words.
+    /// A description of when the run starts.
     pub text: String,
 }
 
 /// A run that begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Decision {
+pub struct DecisionBody {
     /// Its id.
     pub run: String,
-    /// The incident that it answers.
+    /// The incident that the run addresses.
     pub incident: Option<String>,
     /// The playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
-    /// Who asked for it. `None`: defib started it by itself.
-    pub by: Option<String>,
+    /// The operator who requested the run. `None` if defib started it.
+    #[serde(rename = "by")]
+    pub operator: Option<String>,
     /// The playbook was never tested on real components.
     pub unproven: bool,
-    /// Every check, with its figures.
-    pub passed: Vec<Passed>,
+    /// Every check, with its measured values.
+    #[serde(rename = "passed")]
+    pub passed_checks: Vec<PassedCheckEntry>,
 }
 
 /// A check that passed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Passed {
+pub struct PassedCheckEntry {
     /// The check.
     pub check: String,
-    /// Its figures.
+    /// The measured values.
     pub text: String,
 }
 
 /// How a step ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Acted {
+pub struct OutcomeBody {
     /// The run's id.
     pub run: String,
     /// The step's id.
     pub step: String,
     /// The action, and its node.
     pub action: String,
-    /// The outcome as a word: see [`Acted::outcome`].
+    /// The name of the outcome: see [`OutcomeBody::outcome`].
     pub outcome: String,
-    /// The answer, or the error.
+    /// The response, or the error.
     pub text: String,
 }
 
 /// How a run ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Run {
+pub struct RunBody {
     /// Its id.
     pub run: String,
-    /// The result as a word: see [`Run::end`].
+    /// The name of the result: see [`RunBody::outcome`].
     pub state: String,
-    /// The result in words, with figures.
+    /// A description of the result, with measured values.
     pub text: String,
-    /// What is still wrong after the run. `None`: nothing follows from it.
-    pub left: Option<Left>,
+    /// What is still wrong after the run. `None` if there is no follow-up.
+    #[serde(rename = "left")]
+    pub unresolved: Option<UnresolvedEntry>,
 }
 
 /// The findings that are still open on a node after a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Left {
+pub struct UnresolvedEntry {
     /// Its playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
     /// The findings that are still open.
-    pub findings: Vec<Named>,
+    pub findings: Vec<FindingRef>,
 }
 
 /// What got worse after a step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Harm {
+pub struct HarmBody {
     /// The step's run.
     pub run: String,
     /// Its playbook.
@@ -405,32 +431,37 @@ pub struct Harm {
     /// `voters` or `service`.
     pub lost: String,
     /// The number of working voters before.
-    pub before: Option<usize>,
+    #[serde(rename = "before")]
+    pub voters_before: Option<usize>,
     /// The number of working voters after.
-    pub left: Option<usize>,
-    /// What was lost, in words with figures.
+    #[serde(rename = "left")]
+    pub voters_after: Option<usize>,
+    /// A description of what was lost, with measured values.
     pub text: String,
-    /// The command for an operator who has looked at the harm.
-    pub acknowledged_by: String,
+    /// The command with which an operator acknowledges the harm.
+    #[serde(rename = "acknowledged_by")]
+    pub ack_command: String,
 }
 
-/// A command of a person. Each kind of command has only some of the keys.
+/// An operator command. Each kind of command has only some of the keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Command {
-    /// Who gave it.
-    pub by: String,
+pub struct CommandBody {
+    /// The operator who issued it.
+    #[serde(rename = "by")]
+    pub operator: String,
     /// The kind of command.
-    pub command: Order,
+    pub command: CommandKind,
     /// The reason (pause).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Until when, Unix milliseconds (pause).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<i64>,
-    /// It was for all clusters (pause). `None`: an older program did not write that, so it may have been.
+    /// The command applied to all clusters (pause). `None` if an older version did not record this, so it may have.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub all: Option<bool>,
+    #[serde(rename = "all")]
+    pub all_clusters: Option<bool>,
     /// The run that it started (recover).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,
@@ -442,31 +473,35 @@ pub struct Command {
     pub node: Option<String>,
     /// The playbook's `for` was skipped (recover).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub waive_for: Option<bool>,
+    #[serde(rename = "waive_for")]
+    pub skip_wait: Option<bool>,
     /// The time windows of the limits were skipped (recover).
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub pass_limits: Option<bool>,
+    #[serde(rename = "pass_limits")]
+    pub ignore_limits: Option<bool>,
     /// The id of the machine's boot at that time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub boot: Option<String>,
+    #[serde(rename = "boot")]
+    pub boot_id: Option<String>,
     /// The time since that boot, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub boot_ms: Option<u64>,
+    #[serde(rename = "boot_ms")]
+    pub uptime_ms: Option<u64>,
 }
 
 /// The kinds of command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Order {
-    /// defib starts nothing by itself for a while.
+pub enum CommandKind {
+    /// Automatic runs are suspended for a limited time.
     Pause,
     /// The pause has ended.
     Resume,
-    /// A person has looked at what a playbook left on a node.
+    /// An operator acknowledged what a playbook left unresolved on a node.
     Ack,
     /// A run was started.
     Recover,
-    /// A word that this program does not know.
+    /// A value that this version does not know.
     #[serde(untagged)]
     Other(String),
 }
@@ -474,54 +509,53 @@ pub enum Order {
 /// The route to the API servers from then on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Route {
-    /// The VIP is dead: clients go directly to an API server.
+pub struct RouteBody {
+    /// The VIP is down: clients connect directly to an API server.
     pub direct: bool,
     /// Since when the route is direct, Unix milliseconds.
     pub direct_since_ms: Option<i64>,
     /// The nodes whose API servers are ready, the best first.
     pub ready: Vec<String>,
-    /// What changed, in words.
+    /// A description of the change.
     pub text: String,
 }
 
 /// A body as it is stored in the journal's columns.
 #[derive(Deserialize)]
-struct Columns {
+struct BodyColumns {
     kind: String,
     body: Value,
 }
 
-impl Body {
-    /// The contents of a row of this kind. A key that does not fit is ignored, and the others count: a pause with an
-    /// unreadable end is still a pause. If nothing fits, or this program does not know the kind, the result is
-    /// [`Body::Other`].
+impl RecordBody {
+    /// Parses a row of this kind. Ignores an invalid key and keeps the others: a pause with an unreadable end is still
+    /// a pause. Returns [`RecordBody::Other`] if no key is valid or this version does not know the kind.
     #[must_use]
-    pub fn read(kind: &str, body: &Value) -> Body {
-        let read = |keys: &Map<String, Value>| match serde_json::from_value(json!({"kind": kind, "body": keys})) {
-            Ok(Body::Other { .. }) | Err(_) => None,
+    pub fn from_columns(kind: &str, body: &Value) -> RecordBody {
+        let parse = |keys: &Map<String, Value>| match serde_json::from_value(json!({"kind": kind, "body": keys})) {
+            Ok(RecordBody::Other { .. }) | Err(_) => None,
             Ok(known) => Some(known),
         };
-        let partly = |keys: &Map<String, Value>| {
-            let alone = |key: &str, value: &Value| Map::from_iter([(key.to_owned(), value.clone())]);
-            let fit = keys.iter().filter(|(key, value)| read(&alone(key, value)).is_some());
-            let fit: Map<_, _> = fit.map(|(key, value)| (key.clone(), value.clone())).collect();
-            if fit.is_empty() { None } else { read(&fit) }
+        let parse_valid_keys = |keys: &Map<String, Value>| {
+            let single = |key: &str, value: &Value| Map::from_iter([(key.to_owned(), value.clone())]);
+            let valid = keys.iter().filter(|(key, value)| parse(&single(key, value)).is_some());
+            let valid: Map<_, _> = valid.map(|(key, value)| (key.clone(), value.clone())).collect();
+            if valid.is_empty() { None } else { parse(&valid) }
         };
-        let known = body.as_object().and_then(|keys| read(keys).or_else(|| partly(keys)));
-        known.unwrap_or_else(|| Body::Other { kind: kind.to_owned(), body: body.clone() })
+        let known = body.as_object().and_then(|keys| parse(keys).or_else(|| parse_valid_keys(keys)));
+        known.unwrap_or_else(|| RecordBody::Other { kind: kind.to_owned(), body: body.clone() })
     }
 
     /// The run that the row is about.
     #[must_use]
     pub fn run(&self) -> Option<&str> {
         match self {
-            Body::Announced(one) => Some(&one.run),
-            Body::Decision(one) => Some(&one.run),
-            Body::Outcome(one) => Some(&one.run),
-            Body::Run(one) => Some(&one.run),
-            Body::Harm(one) => Some(&one.run),
-            Body::Command(one) => one.run.as_deref(),
+            RecordBody::Announced(body) => Some(&body.run),
+            RecordBody::Decision(body) => Some(&body.run),
+            RecordBody::Outcome(body) => Some(&body.run),
+            RecordBody::Run(body) => Some(&body.run),
+            RecordBody::Harm(body) => Some(&body.run),
+            RecordBody::Command(body) => body.run.as_deref(),
             _ => None,
         }
     }
@@ -529,33 +563,33 @@ impl Body {
     /// The kind, and the body as JSON.
     ///
     /// # Errors
-    /// None for rows of this program: every key is a string, and every value is valid JSON.
-    pub fn columns(&self) -> serde_json::Result<(String, Value)> {
-        let Columns { kind, body } = serde_json::from_value(serde_json::to_value(self)?)?;
+    /// Never fails for rows of this version: every key is a string, and every value is valid JSON.
+    pub fn to_columns(&self) -> serde_json::Result<(String, Value)> {
+        let BodyColumns { kind, body } = serde_json::from_value(serde_json::to_value(self)?)?;
         Ok((kind, body))
     }
 }
 
-impl Default for Change {
+impl Default for ConditionChange {
     /// The key is missing, or cannot be read.
-    fn default() -> Change {
-        Change::Other(String::new())
+    fn default() -> ConditionChange {
+        ConditionChange::Other(String::new())
     }
 }
 
-impl Default for Order {
+impl Default for CommandKind {
     /// The key is missing, or cannot be read.
-    fn default() -> Order {
-        Order::Other(String::new())
+    fn default() -> CommandKind {
+        CommandKind::Other(String::new())
     }
 }
 
-impl fmt::Display for Change {
+impl fmt::Display for ConditionChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Change::Raised => "raised",
-            Change::Cleared => "cleared",
-            Change::Other(word) => word,
+            ConditionChange::Raised => "raised",
+            ConditionChange::Cleared => "cleared",
+            ConditionChange::Other(value) => value,
         })
     }
 }

@@ -1,5 +1,4 @@
-//! The row of a change that somebody made in a cluster. An older program reads it as an unknown kind, and shows its
-//! `text`.
+//! The journal row for a change in a cluster. An older version reads it as an unknown kind and shows its `text`.
 
 use defib_engine::observation::{self, ChangeKind};
 use defib_engine::time::UnixMs;
@@ -8,33 +7,34 @@ use serde::{Deserialize, Serialize};
 /// A change in a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Changed {
+pub struct ChangedBody {
     /// `workloads`, `member`, `configuration`, `version` or `task`.
-    pub sort: String,
+    #[serde(rename = "sort")]
+    pub kind: String,
     /// The node that it concerns. `None`: it may concern all.
     pub node: Option<String>,
     /// It happened at this time or later, Unix milliseconds.
     pub earliest_ms: i64,
     /// It had happened by this time, Unix milliseconds.
     pub latest_ms: i64,
-    /// In words.
+    /// A description of the change.
     pub text: String,
 }
 
-impl From<&observation::ClusterChange> for Changed {
-    fn from(one: &observation::ClusterChange) -> Changed {
-        let (sort, node, text) = (one.kind.name().to_owned(), one.node.clone(), one.text.clone());
-        Changed { sort, node, earliest_ms: one.earliest.0, latest_ms: one.latest.0, text }
+impl From<&observation::ClusterChange> for ChangedBody {
+    fn from(change: &observation::ClusterChange) -> ChangedBody {
+        let (kind, node, text) = (change.kind.name().to_owned(), change.node.clone(), change.text.clone());
+        ChangedBody { kind, node, earliest_ms: change.earliest.0, latest_ms: change.latest.0, text }
     }
 }
 
-impl Changed {
-    /// The change as the engine had it; `None` if this program does not know its sort.
+impl ChangedBody {
+    /// Converts to the engine's type; `None` if this version does not know the kind.
     #[must_use]
-    pub fn read(&self) -> Option<observation::ClusterChange> {
-        let (sort, node, text) = (ChangeKind::from_name(&self.sort)?, self.node.clone(), self.text.clone());
+    pub fn to_cluster_change(&self) -> Option<observation::ClusterChange> {
+        let (kind, node, text) = (ChangeKind::from_name(&self.kind)?, self.node.clone(), self.text.clone());
         Some(observation::ClusterChange {
-            kind: sort,
+            kind,
             node,
             earliest: UnixMs(self.earliest_ms),
             latest: UnixMs(self.latest_ms),

@@ -1,59 +1,59 @@
 //! The durable record: what defib found, decided, reserved and did, and the result.
 //!
-//! There is one SQLite file in one folder, with one writer thread. Any number of readers may read it, also after the
-//! writer has ended. An intent's row is its reservation too, so a crash never gives a limit back: a reservation stays
-//! used, and an intent without an outcome becomes *unknown* at the next start. The folder is locked, so that two
-//! programs cannot use the same limits twice.
+//! The journal is one SQLite file in one directory, with one writer thread. Any number of readers may read it, even
+//! after the writer has exited. An intent's row is also its reservation, so a crash never refunds a limit: the
+//! reservation stays used, and an intent without an outcome becomes *unknown* at the next start. The directory is
+//! locked, so that two processes cannot use the same limits twice.
 //!
-//! Promised:
+//! Guarantees:
 //!
 //! - A batch that was answered with `Ok` is on the disk (WAL, `synchronous=FULL`), under the names that the next
-//!   process opens (`in_use`, `mark`).
+//!   process opens (`open_files`, `mark`).
 //! - A caller never waits for the disk.
 //! - Nothing is deleted because it cannot be read, or because a clock says that it is old (`prune`).
 //!
-//! Left out: what the records mean, which the engine knows, and any clock: every time comes from the caller.
+//! The journal does not interpret records and reads no clock: every timestamp comes from the caller.
 
-pub mod alive;
 pub mod body;
 mod changed;
-mod days;
+mod checksum;
 mod error;
-pub mod heirs;
-mod in_use;
+pub mod heartbeat;
 mod lock;
 pub mod machines;
 mod mark;
 mod notice;
-mod owner;
+mod open_files;
+mod permissions;
 mod prune;
 mod reader;
 pub mod recording;
 pub mod records;
-mod remembered;
 mod renames;
 pub mod restore;
 mod row;
 mod schema;
+mod startup_state;
 mod store;
-mod sum;
+pub mod successors;
+mod uptime;
 mod writer;
 
 #[cfg(test)]
 mod tests;
 
-pub use body::Body;
-pub use changed::Changed;
-pub use days::Day;
-pub use error::{JournalError, Loss};
-pub use lock::holder;
-pub use mark::two_journals;
-pub use notice::{Delivered, Event, Notice, Seen};
-pub use reader::{Bad, Page, Reader, Wanted};
-pub use remembered::Memory;
-pub use renames::{Renames, StoredName};
-pub use row::{Ended, IntentRow, NewRecord, Outcome, RECORD_VERSION, RecordRow, WriteBatch};
-pub use store::{Journal, Opened};
+pub use body::RecordBody;
+pub use changed::ChangedBody;
+pub use error::{JournalError, JournalLoss};
+pub use lock::writer_pid;
+pub use mark::duplicate_journal_warning;
+pub use notice::{DeliveredBody, NoticeAck, NoticeBody, NoticeEvent};
+pub use reader::{JournalReader, RecordFilter, RowPage, UnreadableRows};
+pub use renames::{ClusterRenames, StoredName};
+pub use row::{IntentOutcome, IntentRow, NewRecord, OutcomeRow, RECORD_VERSION, RecordRow, WriteBatch};
+pub use startup_state::LoadedJournal;
+pub use store::{Journal, OpenedJournal};
+pub use uptime::DailyUptime;
 
-/// The journal's file in its folder.
-const FILE: &str = "journal.sqlite";
+/// The journal's file name.
+const JOURNAL_FILE: &str = "journal.sqlite";

@@ -1,49 +1,49 @@
-//! Allows one writer for each folder. The kernel releases the lock when the process ends, however it ends.
+//! Allows one writer per directory. The kernel releases the lock when the process exits, for any reason.
 //!
-//! The writer holds the lock exclusively. A reader that wants the writer's process id takes a shared lock for a moment.
-//! The file stays after the writer has ended, and keeps its process id; only the lock on the file counts.
+//! The writer holds the lock exclusively. A reader that wants the writer's PID briefly takes a shared lock. The file
+//! and its PID remain after the writer has exited; only the lock itself counts.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 
 use super::error::JournalError;
-use super::owner;
+use super::permissions;
 
-const FILE: &str = "lock";
-/// How often defib tries to take the lock. Readers that ask for the writer's process id hold it for microseconds.
-const ATTEMPTS_MAX: usize = 1_000;
+const LOCK_FILE: &str = "lock";
+/// How often defib tries to take the lock. Readers that query the writer's PID hold it for microseconds.
+const MAX_ATTEMPTS: usize = 1_000;
 
 /// The lock is held for as long as this value lives.
 #[derive(Debug)]
-pub(super) struct Lock {
+pub(super) struct WriterLock {
     _file: File,
 }
 
-impl Lock {
-    /// Takes the lock of this folder, or returns which process has it.
-    pub(super) fn take(folder: &Path) -> Result<Lock, JournalError> {
-        let path = folder.join(FILE);
-        let mut file = owner::open(&path).map_err(JournalError::io("open", &path))?;
-        if !claim(&file).map_err(JournalError::io("lock", &path))? {
-            return Err(JournalError::Held { folder: folder.to_owned(), pid: noted(&mut file) });
+impl WriterLock {
+    /// Acquires this directory's lock, or returns an error that names the process holding it.
+    pub(super) fn acquire(dir: &Path) -> Result<WriterLock, JournalError> {
+        let path = dir.join(LOCK_FILE);
+        let mut file = permissions::open(&path).map_err(JournalError::io("open", &path))?;
+        if !try_acquire(&file).map_err(JournalError::io("lock", &path))? {
+            return Err(JournalError::Locked { dir: dir.to_owned(), pid: read_pid(&mut file) });
         }
-        note(&mut file).map_err(JournalError::io("write", &path))?;
-        Ok(Lock { _file: file })
+        write_pid(&mut file).map_err(JournalError::io("write", &path))?;
+        Ok(WriterLock { _file: file })
     }
 }
 
-/// The process that writes to the journal in this folder. `None` if there is none, or if the folder is missing or may
-/// not be read. For a moment after its start, a writer has not written its id yet; the result is `None` then, too.
+/// Returns the PID of the process that writes to the journal in this directory. `None` if there is none, if the
+/// directory is missing or unreadable, or if a writer that has just started has not written its PID yet.
 #[must_use]
-pub fn holder(folder: &Path) -> Option<u32> {
-    let mut file = File::open(folder.join(FILE)).ok()?;
-    is_held(&file).ok()?.then(|| noted(&mut file)).flatten()
+pub fn writer_pid(dir: &Path) -> Option<u32> {
+    let mut file = File::open(dir.join(LOCK_FILE)).ok()?;
+    is_held(&file).ok()?.then(|| read_pid(&mut file)).flatten()
 }
 
-/// Takes the lock. Returns whether that worked. Readers that ask for the writer's process id never make it fail.
-fn claim(file: &File) -> io::Result<bool> {
-    for _ in 0..ATTEMPTS_MAX {
+/// Tries to take the lock and returns whether that worked. Readers that query the writer's PID never make it fail.
+fn try_acquire(file: &File) -> io::Result<bool> {
+    for _ in 0..MAX_ATTEMPTS {
         match file.try_lock() {
             Ok(()) => return Ok(true),
             Err(TryLockError::Error(error)) => return Err(error),
@@ -63,13 +63,13 @@ fn is_held(file: &File) -> io::Result<bool> {
     }
 }
 
-fn note(file: &mut File) -> io::Result<()> {
+fn write_pid(file: &mut File) -> io::Result<()> {
     file.set_len(0)?;
     file.rewind()?;
     writeln!(file, "{}", std::process::id())
 }
 
-fn noted(file: &mut File) -> Option<u32> {
+fn read_pid(file: &mut File) -> Option<u32> {
     let mut text = String::new();
     file.take(16).read_to_string(&mut text).ok()?;
     text.trim().parse().ok()

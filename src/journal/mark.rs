@@ -1,13 +1,13 @@
-//! The high-water mark: a file beside the folder. It names the journal that belongs there, and how much it must
-//! remember.
+//! The high-water mark: a file beside the journal's directory that names the journal which belongs there, and how many
+//! entries it must contain.
 //!
-//! If a journal is removed, emptied, or replaced by another one or by an old copy, defib would take it for a new
-//! journal, and forget every limit, pause and harm. So the journal counts its binding entries (intents, commands,
-//! harms), and this file gets the count before the writer answers *durable*. After a crash the journal may be ahead of
-//! its mark, never behind.
+//! If a journal were removed, emptied, or replaced by another one or by an old copy, defib would treat it as new and
+//! forget every limit, pause and harm. The journal therefore counts its binding entries (intents, commands, harms), and
+//! the count is written to this file before the writer reports a batch as durable. After a crash the journal may be
+//! ahead of its mark, never behind.
 //!
-//! Beside a mounted volume, defib often cannot write. Then the mark lies in the folder. Left out: somebody who restores
-//! journal and mark together, or removes both.
+//! defib often cannot write beside a mounted volume; the mark is then inside the directory. Does not detect that
+//! journal and mark were restored or removed together.
 
 use std::fs;
 use std::io;
@@ -17,75 +17,75 @@ use std::path::{Path, PathBuf};
 use defib_base::private_files;
 use rusqlite::Connection;
 
-use super::FILE;
-use super::error::{JournalError, Loss};
+use super::JOURNAL_FILE;
+use super::error::{JournalError, JournalLoss};
 
-/// The name of a mark in the journal's folder.
-const INSIDE: &str = "journal.mark";
-/// Where a relative `journal` of `/etc/defib/defib.yaml` begins, and where it began in the first version.
-const PLACES: (&str, &str) = ("/var/lib/defib", "/etc/defib");
+/// The mark's file name inside the journal's directory.
+const INSIDE_FILE: &str = "journal.mark";
+/// The base directory of a relative `journal_id` in `/etc/defib/defib.yaml`: now, and in the first version.
+const BASE_DIRS: (&str, &str) = ("/var/lib/defib", "/etc/defib");
 
 /// The journal's id, and how many binding entries it has had.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Stand {
-    journal: String,
+pub(super) struct JournalPosition {
+    journal_id: String,
     writes: i64,
 }
 
-impl Stand {
-    /// Reads them from the journal.
-    pub(super) fn of(connection: &Connection) -> rusqlite::Result<Stand> {
-        let read = |row: &rusqlite::Row<'_>| Ok(Stand { journal: row.get(0)?, writes: row.get(1)? });
-        connection.query_row("SELECT journal, writes FROM stand", [], read)
+impl JournalPosition {
+    pub(super) fn load(connection: &Connection) -> rusqlite::Result<JournalPosition> {
+        let from_row = |row: &rusqlite::Row<'_>| Ok(JournalPosition { journal_id: row.get(0)?, writes: row.get(1)? });
+        connection.query_row("SELECT journal, writes FROM stand", [], from_row)
     }
 
     /// Gives the journal a new id, so that no copy of it is accepted in its place.
-    pub(super) fn begin_anew(connection: &Connection) -> rusqlite::Result<()> {
+    pub(super) fn regenerate_id(connection: &Connection) -> rusqlite::Result<()> {
         connection.execute("UPDATE stand SET journal = lower(hex(randomblob(16)))", []).map(drop)
     }
 
     /// Counts a binding entry.
-    pub(super) fn count(connection: &Connection) -> rusqlite::Result<()> {
+    pub(super) fn increment(connection: &Connection) -> rusqlite::Result<()> {
         connection.execute("UPDATE stand SET writes = writes + 1", []).map(drop)
     }
 }
 
-/// The file that holds the mark of one folder.
+/// The file that holds the mark of one journal directory.
 #[derive(Clone, Debug)]
-pub(super) struct Mark {
+pub(super) struct HighWaterMark {
     file: PathBuf,
-    /// Its place in the folder itself, if nothing can be written beside the folder.
+    /// The fallback path inside the directory, used if nothing can be written beside it.
     inside: PathBuf,
-    /// The folder in which an older version kept this journal, if that was another one.
-    old_place: Option<PathBuf>,
+    /// The directory in which an older version kept this journal, if it differs.
+    legacy_dir: Option<PathBuf>,
 }
 
-impl Mark {
-    /// The mark of the journal in this folder: `journal.mark` beside `journal`.
-    pub(super) fn of(folder: &Path) -> Mark {
-        let mut name = folder.file_name().unwrap_or("journal".as_ref()).to_owned();
+impl HighWaterMark {
+    /// The mark of the journal in this directory: `journal.mark` beside `journal_id`.
+    pub(super) fn for_dir(dir: &Path) -> HighWaterMark {
+        let mut name = dir.file_name().unwrap_or("journal".as_ref()).to_owned();
         name.push(".mark");
-        let old_place = folder.strip_prefix(PLACES.0).ok().map(|below| Path::new(PLACES.1).join(below));
-        Mark { file: folder.with_file_name(name), inside: folder.join(INSIDE), old_place }
+        let legacy_dir = dir.strip_prefix(BASE_DIRS.0).ok().map(|relative| Path::new(BASE_DIRS.1).join(relative));
+        HighWaterMark { file: dir.with_file_name(name), inside: dir.join(INSIDE_FILE), legacy_dir }
     }
 
-    /// Where the mark is. One in the folder stays there, also for root, who could write beside it.
-    fn place(&self) -> &PathBuf {
+    /// Returns the mark's path. A mark inside the directory stays there, even for root, who could write beside it.
+    fn path(&self) -> &PathBuf {
         if !self.file.exists() && self.inside.exists() { &self.inside } else { &self.file }
     }
 
-    /// The older folder, if it has a journal, or may have one that this user cannot see.
-    fn left_behind(&self) -> Option<&PathBuf> {
-        let is_another = |old: &&PathBuf| old.is_dir() && !matches!(old.join(FILE).try_exists(), Ok(false));
-        self.old_place.as_ref().filter(is_another)
+    /// Returns the legacy directory if it has a journal, or may have one that this user cannot see.
+    fn legacy_journal_dir(&self) -> Option<&PathBuf> {
+        let has_journal = |old: &&PathBuf| old.is_dir() && !matches!(old.join(JOURNAL_FILE).try_exists(), Ok(false));
+        self.legacy_dir.as_ref().filter(has_journal)
     }
 
-    /// A warning if this journal has another one at its old place. A link from there is the same journal.
-    fn twin(&self, folder: &Path) -> Option<String> {
-        let file = |folder: &Path| fs::metadata(folder.join(FILE)).ok().map(|found| (found.dev(), found.ino()));
-        let old = self.old_place.as_ref()?;
-        let (is_another, old, new) = (file(old)? != file(folder)?, old.display(), folder.display());
-        is_another.then(|| {
+    /// Returns a warning if the legacy directory has another journal. A link from there is the same journal.
+    fn duplicate_warning(&self, dir: &Path) -> Option<String> {
+        let inode =
+            |dir: &Path| fs::metadata(dir.join(JOURNAL_FILE)).ok().map(|metadata| (metadata.dev(), metadata.ino()));
+        let old = self.legacy_dir.as_ref()?;
+        let (differs, old, new) = (inode(old)? != inode(dir)?, old.display(), dir.display());
+        differs.then(|| {
             format!(
                 "there are two journals. defib uses {new}, so the pauses, limits and stops in {old} do not bind. If \
                  that one is newer, stop defib and move it here. Otherwise delete it"
@@ -93,60 +93,63 @@ impl Mark {
         })
     }
 
-    /// What a journal has lost, according to its mark; `None` if nothing is missing. `found` is the journal that is
-    /// there, if there is one.
-    pub(super) fn lost(&self, found: Option<&Stand>) -> Result<Option<Loss>, JournalError> {
-        let file = self.place();
+    /// Returns what the journal has lost according to the mark; `None` if nothing is missing. `found` is the position
+    /// of the existing journal, if there is one.
+    pub(super) fn detect_loss(&self, found: Option<&JournalPosition>) -> Result<Option<JournalLoss>, JournalError> {
+        let file = self.path();
         let text = match fs::read_to_string(file) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(self.left_behind().filter(|_| found.is_none()).cloned().map(Loss::Elsewhere));
+                return Ok(self
+                    .legacy_journal_dir()
+                    .filter(|_| found.is_none())
+                    .cloned()
+                    .map(JournalLoss::InLegacyDir));
             }
             Err(error) => return Err(JournalError::io("read", file)(error)),
         };
-        let marked = text
-            .trim_end()
-            .split_once(' ')
-            .and_then(|(journal, writes)| Some(Stand { journal: journal.to_owned(), writes: writes.parse().ok()? }));
-        let Some(marked) = marked else { return Ok(Some(Loss::Unmarked(file.clone()))) };
+        let marked = text.trim_end().split_once(' ').and_then(|(journal, writes)| {
+            Some(JournalPosition { journal_id: journal.to_owned(), writes: writes.parse().ok()? })
+        });
+        let Some(marked) = marked else { return Ok(Some(JournalLoss::MarkDamaged(file.clone()))) };
         Ok(match found {
             // The journal never had a binding entry, so nothing is lost.
             _ if marked.writes == 0 => None,
-            None => Some(Loss::Gone { marked: marked.writes }),
-            Some(found) if found.journal != marked.journal => Some(Loss::Another),
+            None => Some(JournalLoss::Gone { marked: marked.writes }),
+            Some(found) if found.journal_id != marked.journal_id => Some(JournalLoss::Different),
             Some(found) if found.writes < marked.writes => {
-                Some(Loss::Behind { writes: found.writes, marked: marked.writes })
+                Some(JournalLoss::Outdated { writes: found.writes, marked: marked.writes })
             }
             Some(_) => None,
         })
     }
 
     /// Writes the id and the count to the mark. They are on the disk when this returns.
-    pub(super) fn raise(&self, stand: &Stand) -> Result<(), JournalError> {
+    pub(super) fn raise(&self, position: &JournalPosition) -> Result<(), JournalError> {
         use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
-        let text = format!("{} {}\n", stand.journal, stand.writes);
-        let place = self.place();
-        let (mark, written) = match write(place, &text) {
-            // A mark beside the folder is the one that is read, so it must never fall behind.
-            Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) && !place.exists() => {
-                (&self.inside, write(&self.inside, &text))
+        let text = format!("{} {}\n", position.journal_id, position.writes);
+        let path = self.path();
+        let (mark, written) = match write_atomically(path, &text) {
+            // A mark beside the directory takes precedence, so it must never fall behind.
+            Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) && !path.exists() => {
+                (&self.inside, write_atomically(&self.inside, &text))
             }
-            written => (place, written),
+            written => (path, written),
         };
-        written.map_err(|source| JournalError::Unmarked { mark: mark.clone(), source: source.into() })
+        written.map_err(|source| JournalError::MarkUnwritable { mark: mark.clone(), source: source.into() })
     }
 }
 
-/// A warning if there is a journal in this folder, and another one where an older version kept it.
+/// Returns a warning if there is a journal in this directory and another one where an older version kept it.
 #[must_use]
-pub fn two_journals(folder: &Path) -> Option<String> {
-    Mark::of(folder).twin(folder)
+pub fn duplicate_journal_warning(dir: &Path) -> Option<String> {
+    HighWaterMark::for_dir(dir).duplicate_warning(dir)
 }
 
-fn write(file: &Path, text: &str) -> io::Result<()> {
-    let beside = file.with_extension("mark.new");
-    private_files::chown_to_dir_owner(&private_files::write_atomic(&beside, text)?, &beside)?;
-    fs::rename(&beside, file)?;
+fn write_atomically(file: &Path, text: &str) -> io::Result<()> {
+    let temp_file = file.with_extension("mark.new");
+    private_files::chown_to_dir_owner(&private_files::write_atomic(&temp_file, text)?, &temp_file)?;
+    fs::rename(&temp_file, file)?;
     private_files::sync_parent_dir(file)
 }
 
@@ -155,34 +158,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_journal_at_the_old_place_is_warned_of() {
-        let room = tempfile::tempdir().unwrap();
-        let [old, new, link] = ["old", "new", "link"].map(|name| room.path().join(name));
-        let twin = |old: &Path| Mark { old_place: Some(old.to_owned()), ..Mark::of(&new) }.twin(&new);
-        for folder in [&new, &old] {
-            assert_eq!(twin(&old), None);
-            fs::create_dir(folder).unwrap();
-            fs::write(folder.join(FILE), "").unwrap();
+    fn warns_of_second_journal_in_legacy_dir() {
+        let temp = tempfile::tempdir().unwrap();
+        let [old, new, link] = ["old", "new", "link"].map(|name| temp.path().join(name));
+        let duplicate_warning = |old: &Path| {
+            HighWaterMark { legacy_dir: Some(old.to_owned()), ..HighWaterMark::for_dir(&new) }.duplicate_warning(&new)
+        };
+        for dir in [&new, &old] {
+            assert_eq!(duplicate_warning(&old), None);
+            fs::create_dir(dir).unwrap();
+            fs::write(dir.join(JOURNAL_FILE), "").unwrap();
         }
-        assert!(twin(&old).unwrap().contains(&format!("in {} do not bind", old.display())));
+        assert!(duplicate_warning(&old).unwrap().contains(&format!("in {} do not bind", old.display())));
         std::os::unix::fs::symlink(&new, &link).unwrap();
-        assert_eq!(twin(&link), None);
+        assert_eq!(duplicate_warning(&link), None);
     }
 
     #[test]
-    fn a_journal_at_its_old_place_is_not_replaced_by_a_new_one() {
-        let old_place = |folder: &str| Mark::of(Path::new(folder)).old_place;
-        assert_eq!(old_place("/var/lib/defib/journal"), Some("/etc/defib/journal".into()));
-        assert_eq!(old_place("/srv/journal"), None);
+    fn journal_in_legacy_dir_is_not_replaced_by_a_new_one() {
+        let legacy_dir = |dir: &str| HighWaterMark::for_dir(Path::new(dir)).legacy_dir;
+        assert_eq!(legacy_dir("/var/lib/defib/journal"), Some("/etc/defib/journal".into()));
+        assert_eq!(legacy_dir("/srv/journal"), None);
 
-        let room = tempfile::tempdir().unwrap();
-        let old = room.path().join("old");
-        let mark = Mark { old_place: Some(old.clone()), ..Mark::of(&room.path().join("journal")) };
+        let temp = tempfile::tempdir().unwrap();
+        let old = temp.path().join("old");
+        let mark =
+            HighWaterMark { legacy_dir: Some(old.clone()), ..HighWaterMark::for_dir(&temp.path().join("journal")) };
         fs::create_dir(&old).unwrap();
-        assert_eq!(mark.lost(None).unwrap(), None);
-        fs::write(old.join(FILE), "").unwrap();
-        assert_eq!(mark.lost(None).unwrap(), Some(Loss::Elsewhere(old)));
-        // It was copied, or somebody went on without it.
-        assert_eq!(mark.lost(Some(&Stand { journal: String::new(), writes: 0 })).unwrap(), None);
+        assert_eq!(mark.detect_loss(None).unwrap(), None);
+        fs::write(old.join(JOURNAL_FILE), "").unwrap();
+        assert_eq!(mark.detect_loss(None).unwrap(), Some(JournalLoss::InLegacyDir(old)));
+        // The journal was copied, or an operator continued without it.
+        assert_eq!(mark.detect_loss(Some(&JournalPosition { journal_id: String::new(), writes: 0 })).unwrap(), None);
     }
 }

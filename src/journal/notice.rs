@@ -1,19 +1,19 @@
-//! The messages to people, as the journal stores them, and how far each receiver has got.
+//! Notifications as the journal stores them, and each receiver's delivery progress.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::body::Named;
+use super::body::FindingRef;
 
-/// A message to people. It has the same words in the journal, at every receiver, and each time that it is sent.
+/// A notification for operators. Its text is the same in the journal, at every receiver, and on every retry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Notice {
-    /// A unique key, the same each time that the message is sent. So a receiver can ignore a repeated one.
+pub struct NoticeBody {
+    /// A unique key that is the same on every retry, so a receiver can ignore duplicates.
     pub key: String,
     /// Why it is sent.
-    pub event: Event,
+    pub event: NoticeEvent,
     /// The cluster.
     pub cluster: String,
     /// The cluster's name when the outage began, if it was renamed since. It identifies the alert at a receiver.
@@ -23,7 +23,7 @@ pub struct Notice {
     pub thread: String,
     /// When the outage began, Unix milliseconds.
     pub since_ms: i64,
-    /// When the API first failed since the cluster was last reported well, Unix milliseconds; `None`: it has not.
+    /// When the API first failed since the cluster was last reported healthy, Unix milliseconds; `None` if it has not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage_since_ms: Option<i64>,
     /// When this was written, Unix milliseconds.
@@ -31,7 +31,7 @@ pub struct Notice {
     /// The cluster's state: `well`, `unknown`, `risk`, `degraded` or `outage`.
     pub state: String,
     /// The cause; `None` if it is not known.
-    pub root: Option<Named>,
+    pub root: Option<FindingRef>,
     /// The run that waits for an approval, if there is one.
     pub proposal: Option<String>,
     /// The title: one short line.
@@ -41,23 +41,27 @@ pub struct Notice {
     /// The other clusters of a joined message, each with its thread. The journal does not have this key, because it has
     /// a separate message for each cluster.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub also: BTreeMap<String, String>,
-    /// Since the cluster was last reported well, it has had an outage or has needed an operator.
+    #[serde(rename = "also")]
+    pub other_clusters: BTreeMap<String, String>,
+    /// Since the cluster was last reported healthy, it has had an outage or has needed an operator.
     pub critical: bool,
-    /// The secret with which somebody says "I have seen it". It changes when the outage turns critical.
+    /// The secret with which an operator acknowledges the notification. It changes when the outage turns critical.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub ticket: String,
-    /// Who has said that.
+    #[serde(rename = "ticket")]
+    pub ack_token: String,
+    /// Who acknowledged the notification.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub seen: Option<Seen>,
+    #[serde(rename = "seen")]
+    pub ack: Option<NoticeAck>,
 }
 
-/// Somebody has said "I have seen it" about an outage, so its reminders have stopped.
+/// An operator acknowledged an outage, so its reminders have stopped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Seen {
-    /// The name that they gave. Nobody has checked it.
-    pub by: String,
+pub struct NoticeAck {
+    /// The name that the operator gave. Not verified.
+    #[serde(rename = "by")]
+    pub name: String,
     /// When, Unix milliseconds.
     pub at_ms: i64,
 }
@@ -65,8 +69,8 @@ pub struct Seen {
 /// Why a message is sent. If there are several reasons, this is the greatest; the text has them all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Event {
-    /// A person tests whether messages arrive.
+pub enum NoticeEvent {
+    /// An operator tests whether notifications arrive.
     Test,
     /// The outage is not over. A reason of a later version is read as this one.
     #[default]
@@ -75,59 +79,62 @@ pub enum Event {
     Cause,
     /// defib did something.
     Acted,
-    /// Somebody has said "I have seen it".
-    Seen,
-    /// Service works, but a node has been down or unhealthy for long.
+    /// An operator acknowledged the outage.
+    #[serde(rename = "seen")]
+    Acknowledged,
+    /// Service works, but a node has been down or unhealthy for a long time.
     Degraded,
-    /// For long, defib has not known whether people can use the cluster.
-    Blind,
+    /// For a long time, defib has not known whether users can use the cluster.
+    #[serde(rename = "blind")]
+    Unverifiable,
     /// An action of defib has not helped.
     Failed,
     /// A run waits for an approval.
     Proposed,
-    /// People cannot use the cluster.
+    /// Users cannot use the cluster.
     Outage,
-    /// defib does nothing more until an operator has looked.
-    NeedsPerson,
+    /// defib takes no further action until an operator intervenes.
+    #[serde(rename = "needs-person")]
+    NeedsOperator,
     /// The outage is over.
     Recovered,
 }
 
-/// A receiver has this message and every one before it, or defib no longer tries to send them.
+/// A receiver has this notification and all earlier ones, or defib no longer tries to send them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Delivered {
+pub struct DeliveredBody {
     /// The receiver's name.
-    pub to: String,
+    #[serde(rename = "to")]
+    pub receiver: String,
     /// The message's key; empty: all messages so far.
     pub key: String,
 }
 
-impl Notice {
+impl NoticeBody {
     /// The cluster's name when the outage began.
     #[must_use]
     pub fn original_cluster(&self) -> &str {
         self.renamed_from.as_deref().unwrap_or(&self.cluster)
     }
 
-    /// The outage is over, or it was a test.
+    /// Whether the outage is over, or this was a test.
     #[must_use]
-    pub fn ends(&self) -> bool {
-        matches!(self.event, Event::Recovered | Event::Test)
+    pub fn ends_thread(&self) -> bool {
+        matches!(self.event, NoticeEvent::Recovered | NoticeEvent::Test)
     }
 
-    /// People cannot use the cluster.
     #[must_use]
     pub fn is_outage(&self) -> bool {
         self.state == "outage"
     }
 
-    /// It makes a sound in quiet hours, too.
+    /// Whether the notification makes a sound even in quiet hours.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         match self.event {
-            Event::NeedsPerson | Event::Outage => true,
-            Event::Proposed | Event::Reminder => self.is_outage(),
+            NoticeEvent::NeedsOperator | NoticeEvent::Outage => true,
+            NoticeEvent::Proposed | NoticeEvent::Reminder => self.is_outage(),
             _ => false,
         }
     }

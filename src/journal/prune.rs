@@ -1,47 +1,47 @@
-//! Deletes old rows, by their number and by the size of the file, never by time. A clock that is wrong for a moment
-//! would delete rows for good that still count.
+//! Deletes old rows by count and by file size, never by time: a briefly wrong clock would permanently delete rows that
+//! still count.
 //!
 //! Pruning is frequent and small, but deletes faster than rows are written. Rows that are in force are never deleted,
-//! however many rows follow them: for every cluster, the newest command and harm of each kind stay.
+//! however many rows follow them: every cluster keeps its newest command and harm of each kind.
 
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
 
 /// The number of records after which rows are pruned.
-pub(super) const EVERY_RECORDS: usize = 256;
+pub(super) const PRUNE_EVERY_RECORDS: usize = 256;
 /// The most rows of a kind that are deleted at once. It is more than are written between two prunes.
-const ROWS_MAX: i64 = 512;
+const MAX_ROWS_PER_PRUNE: i64 = 512;
 
 /// How much the journal keeps.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(super) struct RetentionLimits {
     /// The file's limit in pages of 4 KiB. When three quarters are in use, the oldest records are deleted, so that the
     /// file reuses its pages and can always take the next row.
     pub(super) pages: u32,
-    /// The number of records, without commands, harms and heirs.
+    /// The number of records, without commands, harms and successors.
     pub(super) records: i64,
-    /// The number of commands and harms, and also that of rows with heirs.
+    /// The number of commands and harms, and separately that of successors rows.
     pub(super) commands: i64,
     /// The number of intents. It is enough for every limit of five hundred clusters that each use seven intents a day.
     pub(super) intents: i64,
-    /// The number of rows with days: more than a year for five hundred clusters.
+    /// The number of daily uptime rows: more than a year for five hundred clusters.
     pub(super) days: i64,
 }
 
-impl Default for Limits {
+impl Default for RetentionLimits {
     /// 512 MiB. Binding rows take at most 50 of them.
-    fn default() -> Limits {
-        Limits { pages: 131_072, records: 200_000, commands: 10_000, intents: 100_000, days: 200_000 }
+    fn default() -> RetentionLimits {
+        RetentionLimits { pages: 131_072, records: 200_000, commands: 10_000, intents: 100_000, days: 200_000 }
     }
 }
 
 /// Deletes the rows beyond the limits.
 ///
 /// # Errors
-/// The error of SQLite; nothing was deleted then.
-pub(super) fn prune(connection: &mut Connection, limits: &Limits) -> rusqlite::Result<()> {
+/// Returns the SQLite error; nothing was deleted then.
+pub(super) fn prune(connection: &mut Connection, limits: &RetentionLimits) -> rusqlite::Result<()> {
     let pages: i64 = connection.query_row("PRAGMA page_count", [], |row| row.get(0))?;
     let free: i64 = connection.query_row("PRAGMA freelist_count", [], |row| row.get(0))?;
-    let crowded = pages - free > i64::from(limits.pages) / 4 * 3;
+    let nearly_full = pages - free > i64::from(limits.pages) / 4 * 3;
 
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     transaction.execute(
@@ -49,30 +49,30 @@ pub(super) fn prune(connection: &mut Connection, limits: &Limits) -> rusqlite::R
              SELECT seq FROM (
                  SELECT seq FROM record WHERE kind NOT IN ('command', 'harm', 'heirs') ORDER BY seq LIMIT ?1)
              WHERE ?2 OR seq <= (SELECT max(seq) FROM record) - ?3)",
-        params![ROWS_MAX, crowded, limits.records],
+        params![MAX_ROWS_PER_PRUNE, nearly_full, limits.records],
     )?;
-    commands(&transaction, limits.commands)?;
+    prune_commands(&transaction, limits.commands)?;
     transaction.execute(
         "DELETE FROM record WHERE seq IN (
              SELECT seq FROM record WHERE kind = 'heirs' ORDER BY seq DESC LIMIT ?1 OFFSET ?2)",
-        params![ROWS_MAX, limits.commands],
+        params![MAX_ROWS_PER_PRUNE, limits.commands],
     )?;
     transaction.execute(
         "DELETE FROM intent WHERE outcome IS NOT NULL AND rowid IN (
              SELECT rowid FROM intent WHERE rowid <= (SELECT max(rowid) FROM intent) - ?2 ORDER BY rowid LIMIT ?1)
              AND rowid NOT IN (SELECT max(rowid) FROM intent GROUP BY cluster)",
-        params![ROWS_MAX, limits.intents],
+        params![MAX_ROWS_PER_PRUNE, limits.intents],
     )?;
     transaction.commit()
 }
 
-/// Deletes commands and harms that a later one of the same kind replaced. A row with heirs between them keeps both,
+/// Deletes commands and harms that a later one of the same kind superseded. A successors row between them keeps both,
 /// because another cluster may have inherited the earlier one.
-fn commands(connection: &Connection, kept: i64) -> rusqlite::Result<()> {
+fn prune_commands(connection: &Connection, max_rows: i64) -> rusqlite::Result<()> {
     let last: Option<i64> = connection
         .query_row(
             "SELECT seq FROM record WHERE kind IN ('command', 'harm') ORDER BY seq DESC LIMIT 1 OFFSET ?1",
-            [kept],
+            [max_rows],
             |row| row.get(0),
         )
         .optional()?;

@@ -1,8 +1,8 @@
-//! Reads the journal beside its writer, or after the writer has ended, without changing anything.
+//! Reads the journal alongside its writer, or after the writer has exited, without changing anything.
 //!
-//! A reader of a WAL needs the shared-memory file beside it, so the file is opened for writing, with writes switched
-//! off. In a read-only folder it is opened as immutable, which is only right if there is no WAL. Closing does not
-//! change the WAL: what a crash left there stays as evidence.
+//! A WAL reader needs the shared-memory file, so the database is opened read-write with writes disabled. In a read-only
+//! directory it is opened as immutable, which is only correct if there is no WAL. Closing does not checkpoint the WAL:
+//! what a crash left there stays as evidence.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,27 +10,27 @@ use std::time::Duration;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags, params_from_iter, types::Value};
 
-use super::FILE;
-use super::days::{self, Day};
+use super::JOURNAL_FILE;
 use super::error::JournalError;
-use super::heirs::{Machine, table};
-use super::mark::Mark;
-use super::renames::{Renames, StoredName};
-use super::row::{self, INTENT_READ, IntentRow, RECORD_READ, RecordRow};
+use super::mark::HighWaterMark;
+use super::renames::{ClusterRenames, StoredName};
+use super::row::{self, INTENT_READ_COLUMNS, IntentRow, RECORD_READ_COLUMNS, RecordRow};
 use super::schema;
+use super::successors::{KnownMachine, table};
+use super::uptime::{self, DailyUptime};
 
 /// The most rows of a page, even if the caller asks for more.
-const ROWS_MAX: usize = 100_000;
+const MAX_PAGE_ROWS: usize = 100_000;
 /// Unreadable rows are counted, and the newest of them are named, up to this number.
-const BAD_NAMED_MAX: usize = 5;
+const MAX_LISTED_ROWS: usize = 5;
 /// The most names of one cluster whose rows are selected. SQLite limits the depth of a condition.
-const NAMES_MAX: usize = 200;
+const MAX_STORED_NAMES: usize = 200;
 /// How long a reader waits for a writer's checkpoint or recovery.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The journal, open for reading.
 #[derive(Debug)]
-pub struct Reader {
+pub struct JournalReader {
     connection: Connection,
     file: PathBuf,
     /// The format of the file. Older ones lack checksums and tables.
@@ -39,53 +39,50 @@ pub struct Reader {
 
 /// Rows, newest first, and the number of unreadable ones.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Page<T> {
-    /// The rows.
+pub struct RowPage<T> {
     pub rows: Vec<T>,
-    /// Unreadable rows, from a newer version or with a damaged body. Such records are left out. An intent with an
-    /// unknown word as its outcome is shown as *unknown*.
-    pub bad: Bad,
+    /// Unreadable rows, from a newer version or with a damaged body. Such records are omitted. An intent with an
+    /// unrecognised outcome is shown as *unknown*.
+    pub unreadable: UnreadableRows,
 }
 
 /// Unreadable rows: their number, and the newest of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Bad {
-    /// How many.
+pub struct UnreadableRows {
     pub count: u64,
     /// The numbers of the newest five, the newest first: a record's `seq`, an intent's `rowid`.
     pub newest: Vec<i64>,
 }
 
-impl Bad {
-    /// Counts a row. The caller goes from the newest to the oldest.
-    pub(super) fn note(&mut self, number: i64) {
+impl UnreadableRows {
+    /// Counts a row. Must be called from the newest row to the oldest.
+    pub(super) fn add(&mut self, number: i64) {
         self.count += 1;
-        if self.newest.len() < BAD_NAMED_MAX {
+        if self.newest.len() < MAX_LISTED_ROWS {
             self.newest.push(number);
         }
     }
 
     /// `2 of \`record\` (seq 7, 4)`; `None` if all rows could be read.
     #[must_use]
-    pub fn words(&self, table: &str, number: &str) -> Option<String> {
+    pub fn describe(&self, table: &str, id_column: &str) -> Option<String> {
         let newest: Vec<String> = self.newest.iter().map(ToString::to_string).collect();
         let more = if self.count > newest.len() as u64 { ", …" } else { "" };
-        (self.count > 0).then(|| format!("{} of `{table}` ({number} {}{more})", self.count, newest.join(", ")))
+        (self.count > 0).then(|| format!("{} of `{table}` ({id_column} {}{more})", self.count, newest.join(", ")))
     }
 }
 
 /// A selection of records.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wanted<'a> {
-    /// Only of this cluster, also under its earlier names. The rows then have its current name. `None`: of all, with
-    /// the names that they were stored under.
+pub struct RecordFilter<'a> {
+    /// Only this cluster's records, including those under its earlier names; the rows then carry its current name.
+    /// `None` selects all clusters, with their stored names.
     pub cluster: Option<&'a str>,
-    /// Also the records of the program itself, which belong to no cluster.
-    pub own_life: bool,
-    /// Only of these kinds. Empty: of all.
+    /// Also select the records of the process itself, which belong to no cluster.
+    pub include_process_records: bool,
+    /// Only these kinds; all kinds if empty.
     pub kinds: &'a [&'a str],
-    /// Not of these kinds.
-    pub except: &'a [&'a str],
+    pub excluded_kinds: &'a [&'a str],
     /// Only since this time, Unix milliseconds. The last record of these kinds before that time is added, because it
     /// shows the state at that time.
     pub since: Option<(i64, &'a [&'a str])>,
@@ -93,35 +90,38 @@ pub struct Wanted<'a> {
     pub until_ms: Option<i64>,
 }
 
-impl Wanted<'_> {
-    /// The selection as a condition of SQL, with its values.
-    fn condition(&self, renames: &Renames) -> (String, Vec<Value>) {
-        let (mut filter, mut values) = self.filter(self.kinds, renames);
+impl RecordFilter<'_> {
+    /// Builds the SQL condition and its parameters.
+    fn to_sql(&self, renames: &ClusterRenames) -> (String, Vec<Value>) {
+        let (mut filter, mut values) = self.kinds_to_sql(self.kinds, renames);
         if let Some((since_ms, states)) = self.since {
-            let (before, more) = self.filter(states, renames);
-            let last = format!("SELECT seq FROM record WHERE {before} AND at_ms < ? ORDER BY seq DESC LIMIT 1");
+            let (state_filter, state_values) = self.kinds_to_sql(states, renames);
+            let last = format!("SELECT seq FROM record WHERE {state_filter} AND at_ms < ? ORDER BY seq DESC LIMIT 1");
             filter.push_str(&format!(" AND seq >= coalesce(({last}), 0)"));
-            values.extend(more);
+            values.extend(state_values);
             values.push(Value::Integer(since_ms));
         }
         (filter, values)
     }
 
-    /// The same for these kinds, without `since`.
-    fn filter(&self, kinds: &[&str], renames: &Renames) -> (String, Vec<Value>) {
+    /// Builds the SQL condition for these kinds, ignoring `since`.
+    fn kinds_to_sql(&self, kinds: &[&str], renames: &ClusterRenames) -> (String, Vec<Value>) {
         let mut filter = String::from("1");
         let mut values: Vec<Value> = Vec::new();
         if let Some(cluster) = self.cluster {
-            filter.push_str(if self.own_life { " AND (cluster = ''" } else { " AND (0" });
-            for StoredName { name, after, before } in renames.stored_names(cluster).into_iter().take(NAMES_MAX) {
+            filter.push_str(if self.include_process_records { " AND (cluster = ''" } else { " AND (0" });
+            for StoredName { name, after_seq: after, before_seq: before } in
+                renames.stored_names(cluster).into_iter().take(MAX_STORED_NAMES)
+            {
                 filter.push_str(" OR (cluster = ? AND seq > ? AND seq < ?)");
                 values.extend([Value::Text(name), Value::Integer(after), Value::Integer(before)]);
             }
             filter.push(')');
         }
-        for (test, kinds) in [("IN", kinds), ("NOT IN", self.except)].into_iter().filter(|(_, kinds)| !kinds.is_empty())
+        for (operator, kinds) in
+            [("IN", kinds), ("NOT IN", self.excluded_kinds)].into_iter().filter(|(_, kinds)| !kinds.is_empty())
         {
-            filter.push_str(&format!(" AND kind {test} ({})", vec!["?"; kinds.len()].join(", ")));
+            filter.push_str(&format!(" AND kind {operator} ({})", vec!["?"; kinds.len()].join(", ")));
             values.extend(kinds.iter().map(|kind| Value::Text((*kind).to_owned())));
         }
         if let Some(until_ms) = self.until_ms {
@@ -132,40 +132,40 @@ impl Wanted<'_> {
     }
 }
 
-impl Reader {
-    /// Opens the journal in this folder.
+impl JournalReader {
+    /// Opens the journal in this directory.
     ///
     /// # Errors
     /// - [`JournalError::Missing`]: there is no journal.
     /// - [`JournalError::Lost`]: there was one.
-    /// - [`JournalError::Unsettled`]: a crash left changes, and the folder cannot be written.
-    /// - [`JournalError::Io`]: the folder cannot be opened.
-    /// - [`JournalError::Corrupt`], [`JournalError::Newer`], and errors of SQLite.
-    pub fn open(folder: &Path) -> Result<Reader, JournalError> {
-        let file = folder.join(FILE);
+    /// - [`JournalError::UnrecoveredWal`]: a crash left changes, and the directory is not writable.
+    /// - [`JournalError::Io`]: the directory cannot be opened.
+    /// - [`JournalError::Corrupt`], [`JournalError::NewerFormat`], and SQLite errors.
+    pub fn open(dir: &Path) -> Result<JournalReader, JournalError> {
+        let file = dir.join(JOURNAL_FILE);
         match std::fs::metadata(&file) {
             Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {
                 return Err(JournalError::io("open", &file)(error));
             }
-            Ok(found) if found.is_file() => {}
-            _ => return Err(missing(folder, file)),
+            Ok(metadata) if metadata.is_file() => {}
+            _ => return Err(missing_error(dir, file)),
         }
-        let connection = match beside_writer(&file) {
-            Err(error) if is_read_only(&error) && has_wal(&file) => return Err(JournalError::Unsettled(file)),
-            Err(error) if is_read_only(&error) => immutable(&file),
+        let connection = match open_beside_writer(&file) {
+            Err(error) if is_read_only(&error) && has_wal(&file) => return Err(JournalError::UnrecoveredWal(file)),
+            Err(error) if is_read_only(&error) => open_immutable(&file),
             other => other,
         }
         .map_err(JournalError::sqlite("open", &file))?;
         // A writer creates the file before its tables, so version 0 is an empty journal.
-        let version = schema::check(&connection, &file)?;
+        let version = schema::check_version(&connection, &file)?;
         if version == 0 {
-            return Err(missing(folder, file));
+            return Err(missing_error(dir, file));
         }
-        Ok(Reader { connection, file, version })
+        Ok(JournalReader { connection, file, version })
     }
 
-    /// Whether the journal belongs to a model, played by `defib rehearse`: its oldest row says so, and no other program
-    /// writes to such a journal. False if that row cannot be read.
+    /// Whether the journal was written by `defib rehearse`. Its oldest row says so, and no other process writes to such
+    /// a journal. `false` if that row cannot be read.
     #[must_use]
     pub fn is_model(&self) -> bool {
         let query = "SELECT body ->> '$.model' FROM (SELECT kind, body FROM record ORDER BY seq LIMIT 1)
@@ -176,37 +176,41 @@ impl Reader {
     /// The newest records, newest first: at most `limit`. `cluster` and `kinds` restrict them, if given.
     ///
     /// # Errors
-    /// The error of SQLite.
+    /// Fails if SQLite does.
     pub fn recent_records(
         &self,
         limit: usize,
         cluster: Option<&str>,
         kinds: &[&str],
-    ) -> Result<Page<RecordRow>, JournalError> {
-        self.recent(limit, &Wanted { cluster, kinds, ..Wanted::default() })
+    ) -> Result<RowPage<RecordRow>, JournalError> {
+        self.query_records(limit, &RecordFilter { cluster, kinds, ..RecordFilter::default() })
     }
 
     /// The newest records of a selection, newest first: at most `limit`.
     ///
     /// # Errors
-    /// The error of SQLite.
-    pub fn recent(&self, limit: usize, wanted: &Wanted<'_>) -> Result<Page<RecordRow>, JournalError> {
-        let renames = if wanted.cluster.is_some() { self.renames()? } else { Renames::default() };
-        let (filter, values) = wanted.condition(&renames);
-        let limit = limit.min(ROWS_MAX);
-        let columns = self.columns(RECORD_READ);
+    /// Fails if SQLite does.
+    pub fn query_records(
+        &self,
+        limit: usize,
+        selection: &RecordFilter<'_>,
+    ) -> Result<RowPage<RecordRow>, JournalError> {
+        let renames = if selection.cluster.is_some() { self.renames()? } else { ClusterRenames::default() };
+        let (filter, values) = selection.to_sql(&renames);
+        let limit = limit.min(MAX_PAGE_ROWS);
+        let columns = self.columns(RECORD_READ_COLUMNS);
         let query = format!("SELECT {columns} FROM record WHERE {filter} ORDER BY seq DESC LIMIT {limit}");
-        let mut page = self.page(&query, values, |row| row::record(row).map(|record| (record, true)))?;
+        let mut page = self.query_page(&query, values, |row| row::read_record(row).map(|record| (record, true)))?;
         page.rows.iter_mut().for_each(|row| renames.apply(row));
         Ok(page)
     }
 
-    /// The number of records in a selection, with the unreadable ones.
+    /// Counts the selected records, including unreadable ones.
     ///
     /// # Errors
-    /// The error of SQLite.
-    pub fn count(&self, wanted: &Wanted<'_>) -> Result<u64, JournalError> {
-        let (filter, values) = wanted.condition(&self.renames()?);
+    /// Fails if SQLite does.
+    pub fn count(&self, selection: &RecordFilter<'_>) -> Result<u64, JournalError> {
+        let (filter, values) = selection.to_sql(&self.renames()?);
         let query = format!("SELECT count(*) FROM record WHERE {filter}");
         let count = self.connection.query_row(&query, params_from_iter(values), |row| row.get(0));
         count.map(i64::unsigned_abs).map_err(JournalError::sqlite("read", &self.file))
@@ -215,59 +219,61 @@ impl Reader {
     /// The renames of clusters. Unreadable rows are left out.
     ///
     /// # Errors
-    /// The error of SQLite.
-    pub fn renames(&self) -> Result<Renames, JournalError> {
-        let columns = self.columns(RECORD_READ);
-        let query = format!("SELECT {columns} FROM record WHERE kind = 'heirs' ORDER BY seq DESC LIMIT {ROWS_MAX}");
-        let page = self.page(&query, Vec::new(), |row| row::record(row).map(|record| (record, true)))?;
-        Ok(Renames::new(page.rows.into_iter().rev()))
+    /// Fails if SQLite does.
+    pub fn renames(&self) -> Result<ClusterRenames, JournalError> {
+        let columns = self.columns(RECORD_READ_COLUMNS);
+        let query =
+            format!("SELECT {columns} FROM record WHERE kind = 'heirs' ORDER BY seq DESC LIMIT {MAX_PAGE_ROWS}");
+        let page = self.query_page(&query, Vec::new(), |row| row::read_record(row).map(|record| (record, true)))?;
+        Ok(ClusterRenames::new(page.rows.into_iter().rev()))
     }
 
-    /// The record with this number. The page is empty if there is none, and counts an unreadable one as bad.
+    /// Returns the record with this sequence number. The page is empty if there is none or it is unreadable.
     ///
     /// # Errors
-    /// The error of SQLite.
-    pub fn record(&self, seq: i64) -> Result<Page<RecordRow>, JournalError> {
-        let query = format!("SELECT {} FROM record WHERE seq = ?", self.columns(RECORD_READ));
-        self.page(&query, vec![Value::Integer(seq)], |row| row::record(row).map(|record| (record, true)))
+    /// Fails if SQLite does.
+    pub fn record(&self, seq: i64) -> Result<RowPage<RecordRow>, JournalError> {
+        let query = format!("SELECT {} FROM record WHERE seq = ?", self.columns(RECORD_READ_COLUMNS));
+        self.query_page(&query, vec![Value::Integer(seq)], |row| row::read_record(row).map(|record| (record, true)))
     }
 
     /// The newest intents, newest first: at most `limit`.
     ///
     /// # Errors
-    /// The error of SQLite.
-    pub fn intents(&self, limit: usize) -> Result<Page<IntentRow>, JournalError> {
-        let limit = limit.min(ROWS_MAX);
-        let query = format!("SELECT {} FROM intent ORDER BY rowid DESC LIMIT {limit}", self.columns(INTENT_READ));
-        self.page(&query, Vec::new(), |row| row::intent(row).map(|(intent, sound)| (Some(intent), sound)))
+    /// Fails if SQLite does.
+    pub fn intents(&self, limit: usize) -> Result<RowPage<IntentRow>, JournalError> {
+        let limit = limit.min(MAX_PAGE_ROWS);
+        let query =
+            format!("SELECT {} FROM intent ORDER BY rowid DESC LIMIT {limit}", self.columns(INTENT_READ_COLUMNS));
+        self.query_page(&query, Vec::new(), |row| row::read_intent(row).map(|(intent, intact)| (Some(intent), intact)))
     }
 
     /// The machines that are watched, or were. An older journal has none.
     ///
     /// # Errors
-    /// The error of SQLite.
-    pub fn machines(&self) -> Result<Vec<Machine>, JournalError> {
+    /// Fails if SQLite does.
+    pub fn machines(&self) -> Result<Vec<KnownMachine>, JournalError> {
         if self.version < schema::MACHINES_SINCE {
             return Ok(Vec::new());
         }
-        table::known(&self.connection).map_err(JournalError::sqlite("read", &self.file))
+        table::load_machines(&self.connection).map_err(JournalError::sqlite("read", &self.file))
     }
 
-    /// The days of a cluster, the oldest first, from the day `since` on (see [`Day::day`]). A day on which defib never
-    /// knew the cluster's state has no row. The daemon adds to the current day once a minute.
+    /// The days of a cluster, the oldest first, from the day `since` on (see [`DailyUptime::day`]). A day on which
+    /// defib never knew the cluster's state has no row. The daemon adds to the current day once a minute.
     ///
     /// # Errors
-    /// The error of SQLite.
-    pub fn days(&self, cluster: &str, since: i64) -> Result<Vec<Day>, JournalError> {
+    /// Fails if SQLite does.
+    pub fn days(&self, cluster: &str, since: i64) -> Result<Vec<DailyUptime>, JournalError> {
         if self.version < schema::MACHINES_SINCE {
             return Ok(Vec::new());
         }
-        days::since(&self.connection, cluster, since).map_err(JournalError::sqlite("read", &self.file))
+        uptime::load_since(&self.connection, cluster, since).map_err(JournalError::sqlite("read", &self.file))
     }
 
     /// The columns to read. Older journals have no checksum.
-    fn columns(&self, read: &str) -> String {
-        if self.version >= schema::SUMS_SINCE { read.to_owned() } else { read.replace(" sum,", " NULL,") }
+    fn columns(&self, columns: &str) -> String {
+        if self.version >= schema::CHECKSUMS_SINCE { columns.to_owned() } else { columns.replace(" sum,", " NULL,") }
     }
 
     #[cfg(test)]
@@ -276,61 +282,61 @@ impl Reader {
     }
 
     #[cfg(test)]
-    pub(super) fn immutable_for_test(folder: &Path) -> rusqlite::Result<Reader> {
-        let file = folder.join(FILE);
-        Ok(Reader { connection: immutable(&file)?, file, version: schema::MACHINES_SINCE })
+    pub(super) fn immutable_for_test(dir: &Path) -> rusqlite::Result<JournalReader> {
+        let file = dir.join(JOURNAL_FILE);
+        Ok(JournalReader { connection: open_immutable(&file)?, file, version: schema::MACHINES_SINCE })
     }
 
     /// `read` returns the row if it can be shown, and whether it is intact. The last column is the row's number.
-    fn page<T>(
+    fn query_page<T>(
         &self,
         query: &str,
         values: Vec<Value>,
         read: impl Fn(&rusqlite::Row<'_>) -> rusqlite::Result<(Option<T>, bool)>,
-    ) -> Result<Page<T>, JournalError> {
-        let failed = JournalError::sqlite("read", &self.file);
-        let mut statement = self.connection.prepare(query).map_err(&failed)?;
-        let number = statement.column_count().saturating_sub(1);
-        let mut found = statement.query(params_from_iter(values)).map_err(&failed)?;
-        let mut page = Page { rows: Vec::new(), bad: Bad::default() };
-        while let Some(row) = found.next().map_err(&failed)? {
-            let (shown, sound) = read(row).unwrap_or((None, false));
-            if !sound || shown.is_none() {
-                page.bad.note(row.get(number).unwrap_or_default());
+    ) -> Result<RowPage<T>, JournalError> {
+        let to_error = JournalError::sqlite("read", &self.file);
+        let mut statement = self.connection.prepare(query).map_err(&to_error)?;
+        let id_column = statement.column_count().saturating_sub(1);
+        let mut rows = statement.query(params_from_iter(values)).map_err(&to_error)?;
+        let mut page = RowPage { rows: Vec::new(), unreadable: UnreadableRows::default() };
+        while let Some(row) = rows.next().map_err(&to_error)? {
+            let (parsed, intact) = read(row).unwrap_or((None, false));
+            if !intact || parsed.is_none() {
+                page.unreadable.add(row.get(id_column).unwrap_or_default());
             }
-            page.rows.extend(shown);
+            page.rows.extend(parsed);
         }
         Ok(page)
     }
 }
 
 /// The error if there is no journal: it never existed, or it is lost.
-fn missing(folder: &Path, file: PathBuf) -> JournalError {
-    match Mark::of(folder).lost(None) {
-        Ok(Some(loss)) => JournalError::Lost { folder: folder.to_owned(), loss },
+fn missing_error(dir: &Path, file: PathBuf) -> JournalError {
+    match HighWaterMark::for_dir(dir).detect_loss(None) {
+        Ok(Some(loss)) => JournalError::Lost { dir: dir.to_owned(), loss },
         _ => JournalError::Missing(file),
     }
 }
 
-fn beside_writer(file: &Path) -> rusqlite::Result<Connection> {
+fn open_beside_writer(file: &Path) -> rusqlite::Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(file, flags)?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
     connection.pragma_update(None, "query_only", true)?;
-    touch(&connection)?;
+    test_read(&connection)?;
     Ok(connection)
 }
 
-fn immutable(file: &Path) -> rusqlite::Result<Connection> {
+fn open_immutable(file: &Path) -> rusqlite::Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX | OpenFlags::SQLITE_OPEN_URI;
-    let connection = Connection::open_with_flags(uri(file), flags)?;
-    touch(&connection)?;
+    let connection = Connection::open_with_flags(immutable_uri(file), flags)?;
+    test_read(&connection)?;
     Ok(connection)
 }
 
 /// SQLite opens files lazily, so only a read shows whether it works.
-fn touch(connection: &Connection) -> rusqlite::Result<()> {
+fn test_read(connection: &Connection) -> rusqlite::Result<()> {
     connection.query_row("SELECT count(*) FROM sqlite_schema", [], |row| row.get::<_, i64>(0)).map(|_| ())
 }
 
@@ -346,7 +352,7 @@ fn has_wal(file: &Path) -> bool {
 
 /// The path as a `file:` URI. Everything except the plainest bytes is escaped, because `?`, `#` and `%` have a meaning
 /// there.
-fn uri(file: &Path) -> String {
+fn immutable_uri(file: &Path) -> String {
     let mut uri = String::from("file:");
     for byte in file.as_os_str().as_encoded_bytes() {
         match byte {

@@ -8,44 +8,48 @@ use defib_engine::regression::{Regression, RegressionKind};
 use defib_engine::route::ApiRoute;
 use defib_engine::time::UnixMs;
 
-use super::body::{self, Body, Change, Named};
-use super::row::{Ended, IntentRow, NewRecord, Outcome, WriteBatch};
+use super::body::{self, ConditionChange, FindingRef, RecordBody};
+use super::row::{IntentOutcome, IntentRow, NewRecord, OutcomeRow, WriteBatch};
 
-/// The engine's batch as rows that are written in one transaction. `boot` is the machine's uptime now.
+/// Converts the engine's batch to rows that are written in one transaction. `boot` is the machine's current uptime.
 #[must_use]
-pub fn rows(batch: &JournalBatch, boot: Option<&BootTime>) -> WriteBatch {
+pub fn to_write_batch(batch: &JournalBatch, boot: Option<&BootTime>) -> WriteBatch {
     WriteBatch {
-        intents: batch.intents.iter().map(|one| intent(one, boot)).collect(),
-        outcomes: batch.outcomes.iter().map(|(step, ending)| ended(step, ending, batch.timestamp)).collect(),
-        records: batch.records.iter().map(|record| row(record, &batch.cluster, batch.timestamp, boot)).collect(),
+        intents: batch.intents.iter().map(|intent| intent_row(intent, boot)).collect(),
+        outcomes: batch
+            .outcomes
+            .iter()
+            .map(|(step, step_outcome)| outcome_row(step, step_outcome, batch.timestamp))
+            .collect(),
+        records: batch.records.iter().map(|record| to_row(record, &batch.cluster, batch.timestamp, boot)).collect(),
         ..WriteBatch::default()
     }
 }
 
 /// The outcome of a step, for its intent's row.
 #[must_use]
-pub fn ended(step: &StepId, ending: &Ending, at: UnixMs) -> Ended {
-    let outcome = match ending {
-        Ending::Done(_) => Outcome::Done,
-        Ending::Failed(_) => Outcome::Failed,
-        Ending::Refused(_) => Outcome::Refused,
-        Ending::Unknown(_) => Outcome::Unknown,
-        Ending::Withdrawn(_) => Outcome::Withdrawn,
+pub fn outcome_row(step: &StepId, step_outcome: &Ending, at: UnixMs) -> OutcomeRow {
+    let outcome = match step_outcome {
+        Ending::Done(_) => IntentOutcome::Done,
+        Ending::Failed(_) => IntentOutcome::Failed,
+        Ending::Refused(_) => IntentOutcome::Refused,
+        Ending::Unknown(_) => IntentOutcome::Unknown,
+        Ending::Withdrawn(_) => IntentOutcome::Withdrawn,
     };
-    Ended { step: step.0.clone(), outcome, detail: ending.detail().to_owned(), ended_at_ms: at.0 }
+    OutcomeRow { step: step.0.clone(), outcome, detail: step_outcome.detail().to_owned(), ended_at_ms: at.0 }
 }
 
-fn intent(intent: &StepIntent, boot: Option<&BootTime>) -> IntentRow {
+fn intent_row(intent_row: &StepIntent, boot: Option<&BootTime>) -> IntentRow {
     IntentRow {
-        step: intent.step.0.clone(),
-        run: intent.run.clone(),
-        incident: intent.incident.clone(),
-        cluster: intent.cluster.clone(),
-        playbook: intent.playbook.clone(),
-        action: intent.action.to_string(),
-        node: intent.node.clone(),
-        class: intent.class.to_string(),
-        reserved_at_ms: intent.reserved_at.0,
+        step: intent_row.step.0.clone(),
+        run: intent_row.run.clone(),
+        incident: intent_row.incident.clone(),
+        cluster: intent_row.cluster.clone(),
+        playbook: intent_row.playbook.clone(),
+        action: intent_row.action.to_string(),
+        node: intent_row.node.clone(),
+        class: intent_row.class.to_string(),
+        reserved_at_ms: intent_row.reserved_at.0,
         reserved_boot: boot.cloned(),
         outcome: None,
         detail: None,
@@ -53,15 +57,15 @@ fn intent(intent: &StepIntent, boot: Option<&BootTime>) -> IntentRow {
     }
 }
 
-/// A record about the program itself.
+/// Builds a record about the process itself.
 #[must_use]
-pub fn life(body: Body, at: UnixMs) -> NewRecord {
+pub fn process_record(body: RecordBody, at: UnixMs) -> NewRecord {
     NewRecord { at_ms: at.0, cluster: String::new(), body }
 }
 
-/// One record as a row. `boot` is the machine's uptime now; the age of a command is counted from it.
+/// Converts one record to a row. `boot` is the machine's current uptime, from which a command's age is measured.
 #[must_use]
-pub fn row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&BootTime>) -> NewRecord {
+pub fn to_row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&BootTime>) -> NewRecord {
     let body = match record {
         JournalRecord::Finding {
             key,
@@ -72,16 +76,26 @@ pub fn row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&Boot
             busiest_guest_id: neighbour,
             template_vars: values,
         } => {
-            let (Named { finding, scope }, change, text) = (named(key), change(*opened), text.clone());
+            let (FindingRef { finding, scope }, change, text) =
+                (finding_ref(key), condition_change(*opened), text.clone());
             let (passes, vm, neighbour) = (*passes, *vm, *neighbour);
-            Body::Finding(body::Finding { finding, scope, change, passes, text, vm, neighbour, values: values.clone() })
+            RecordBody::Finding(body::FindingBody {
+                finding,
+                scope,
+                change,
+                flapping: passes,
+                text,
+                vm_id: vm,
+                busiest_guest_id: neighbour,
+                template_vars: values.clone(),
+            })
         }
-        JournalRecord::Incident { incident, state, root, findings, text } => Body::Incident(body::Incident {
+        JournalRecord::Incident { incident, state, root, findings, text } => RecordBody::Incident(body::IncidentBody {
             incident: incident.clone(),
             state: state.to_string(),
             root: root.as_ref().map(|root| root.rule.to_owned()),
             root_scope: root.as_ref().map(|root| root.subject.to_string()),
-            findings: findings.iter().map(named).collect(),
+            findings: findings.iter().map(finding_ref).collect(),
             text: text.clone(),
         }),
         JournalRecord::Blocker {
@@ -90,125 +104,125 @@ pub fn row(record: &JournalRecord, cluster: &str, at: UnixMs, boot: Option<&Boot
             check,
             raised,
             text,
-            unblock_condition: lifts,
+            unblock_condition,
             not_applicable: elsewhere,
             lacks_permission,
-        } => Body::Hold(body::Hold {
+        } => RecordBody::Blocker(body::BlockerBody {
             playbook: playbook.clone(),
             node: node.clone(),
             check: (*check).to_owned(),
-            change: change(*raised),
+            change: condition_change(*raised),
             text: text.clone(),
-            lifts: lifts.clone(),
-            elsewhere: *elsewhere,
+            unblock_condition: unblock_condition.clone(),
+            not_applicable: *elsewhere,
             lacks_permission: *lacks_permission,
         }),
-        JournalRecord::Announced { run, playbook, node, text } => Body::Announced(body::Announced {
+        JournalRecord::Announced { run, playbook, node, text } => RecordBody::Announced(body::AnnouncedBody {
             run: run.clone(),
             playbook: playbook.clone(),
             node: node.clone(),
             text: text.clone(),
         }),
         JournalRecord::Decision { run, incident, playbook, node, operator: by, passed_checks: passed, unproven } => {
-            Body::Decision(body::Decision {
+            RecordBody::Decision(body::DecisionBody {
                 run: run.clone(),
                 incident: incident.clone(),
                 playbook: playbook.clone(),
                 node: node.clone(),
-                by: by.clone(),
+                operator: by.clone(),
                 unproven: *unproven,
-                passed: passed
+                passed_checks: passed
                     .iter()
-                    .map(|(check, text)| body::Passed { check: (*check).to_owned(), text: text.clone() })
+                    .map(|(check, text)| body::PassedCheckEntry { check: (*check).to_owned(), text: text.clone() })
                     .collect(),
             })
         }
-        JournalRecord::Outcome { run, step, action, outcome } => Body::Outcome(body::Acted {
+        JournalRecord::Outcome { run, step, action, outcome } => RecordBody::Outcome(body::OutcomeBody {
             run: run.clone(),
             step: step.0.clone(),
             action: action.clone(),
             outcome: outcome.name().to_owned(),
             text: outcome.detail().to_owned(),
         }),
-        JournalRecord::Run { run, state, text, unresolved: left } => Body::Run(body::Run {
+        JournalRecord::Run { run, state, text, unresolved: left } => RecordBody::Run(body::RunBody {
             run: run.clone(),
             state: state.to_string(),
             text: text.clone(),
-            left: left.as_ref().map(|left| body::Left {
+            unresolved: left.as_ref().map(|left| body::UnresolvedEntry {
                 playbook: left.playbook.clone(),
                 node: left.node.clone(),
-                findings: left.findings.iter().map(named).collect(),
+                findings: left.findings.iter().map(finding_ref).collect(),
             }),
         }),
-        JournalRecord::Changed(one) => Body::Changed(one.into()),
-        JournalRecord::Harm(one) => Body::Harm(harm(one, cluster)),
-        JournalRecord::Command { operator: by, command: order } => Body::Command(command(by, order, boot)),
-        JournalRecord::Route { route, text } => Body::Route(way(route, text)),
+        JournalRecord::Changed(changed) => RecordBody::Changed(changed.into()),
+        JournalRecord::Harm(harm) => RecordBody::Harm(harm_body(harm, cluster)),
+        JournalRecord::Command { operator: by, command } => RecordBody::Command(command_body(by, command, boot)),
+        JournalRecord::Route { route, text } => RecordBody::Route(route_body(route, text)),
     };
     NewRecord { at_ms: at.0, cluster: cluster.to_owned(), body }
 }
 
-fn way(route: &ApiRoute, text: &str) -> body::Route {
+fn route_body(route: &ApiRoute, text: &str) -> body::RouteBody {
     let direct_since_ms = route.direct_since.map(|since| since.0);
-    body::Route { direct: route.direct, direct_since_ms, ready: route.ready.clone(), text: text.to_owned() }
+    body::RouteBody { direct: route.direct, direct_since_ms, ready: route.ready.clone(), text: text.to_owned() }
 }
 
-fn change(raised: bool) -> Change {
-    if raised { Change::Raised } else { Change::Cleared }
+fn condition_change(raised: bool) -> ConditionChange {
+    if raised { ConditionChange::Raised } else { ConditionChange::Cleared }
 }
 
-fn named(key: &FindingKey) -> Named {
-    Named { finding: key.rule.to_owned(), scope: key.subject.to_string() }
+fn finding_ref(key: &FindingKey) -> FindingRef {
+    FindingRef { finding: key.rule.to_owned(), scope: key.subject.to_string() }
 }
 
-fn harm(harm: &Regression, cluster: &str) -> body::Harm {
-    let (lost, before, left) = match harm.loss {
+fn harm_body(harm_body: &Regression, cluster: &str) -> body::HarmBody {
+    let (lost, before, left) = match harm_body.loss {
         RegressionKind::Voters { before, remaining: left } => ("voters", Some(before), Some(left)),
         RegressionKind::ApiAvailability => ("service", None, None),
     };
-    body::Harm {
-        run: harm.run.clone(),
-        playbook: harm.playbook.clone(),
-        node: harm.node.clone(),
+    body::HarmBody {
+        run: harm_body.run.clone(),
+        playbook: harm_body.playbook.clone(),
+        node: harm_body.node.clone(),
         lost: lost.to_owned(),
-        before,
-        left,
-        text: harm.loss.to_string(),
-        acknowledged_by: harm.ack_command(cluster),
+        voters_before: before,
+        voters_after: left,
+        text: harm_body.loss.to_string(),
+        ack_command: harm_body.ack_command(cluster),
     }
 }
 
-fn command(by: &str, order: &RecordedCommand, boot: Option<&BootTime>) -> body::Command {
-    let asked = body::Command {
-        by: by.to_owned(),
-        boot: boot.map(|boot| boot.id.clone()),
-        boot_ms: boot.map(|boot| u64::try_from(boot.uptime.as_millis()).unwrap_or(u64::MAX)),
-        ..body::Command::default()
+fn command_body(by: &str, command: &RecordedCommand, boot: Option<&BootTime>) -> body::CommandBody {
+    let base = body::CommandBody {
+        operator: by.to_owned(),
+        boot_id: boot.map(|boot| boot.id.clone()),
+        uptime_ms: boot.map(|boot| u64::try_from(boot.uptime.as_millis()).unwrap_or(u64::MAX)),
+        ..body::CommandBody::default()
     };
-    match order {
-        RecordedCommand::Pause { reason, until, all_clusters: all } => body::Command {
-            command: body::Order::Pause,
+    match command {
+        RecordedCommand::Pause { reason, until, all_clusters: all } => body::CommandBody {
+            command: body::CommandKind::Pause,
             reason: Some(reason.clone()),
             until_ms: Some(until.0),
-            all: Some(*all),
-            ..asked
+            all_clusters: Some(*all),
+            ..base
         },
-        RecordedCommand::Resume => body::Command { command: body::Order::Resume, ..asked },
-        RecordedCommand::Ack { playbook, node } => body::Command {
-            command: body::Order::Ack,
+        RecordedCommand::Resume => body::CommandBody { command: body::CommandKind::Resume, ..base },
+        RecordedCommand::Ack { playbook, node } => body::CommandBody {
+            command: body::CommandKind::Ack,
             playbook: Some(playbook.clone()),
             node: Some(node.clone()),
-            ..asked
+            ..base
         },
         RecordedCommand::Recover { run, playbook, node, skip_wait: waive_for, ignore_limits: pass_limits } => {
-            body::Command {
-                command: body::Order::Recover,
+            body::CommandBody {
+                command: body::CommandKind::Recover,
                 run: Some(run.clone()),
                 playbook: Some(playbook.clone()),
                 node: Some(node.clone()),
-                waive_for: Some(*waive_for),
-                pass_limits: Some(*pass_limits),
-                ..asked
+                skip_wait: Some(*waive_for),
+                ignore_limits: Some(*pass_limits),
+                ..base
             }
         }
     }

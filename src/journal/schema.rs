@@ -8,7 +8,7 @@ use rusqlite::Connection;
 
 use super::error::JournalError;
 
-/// One entry for each version; entry `n` leads from version `n` to `n + 1`. Only add entries, never change one.
+/// Entry `n` migrates from version `n` to `n + 1`. Only append entries; never change an existing one.
 const MIGRATIONS: &[&str] = &[
     "
     CREATE TABLE intent (
@@ -44,8 +44,8 @@ const MIGRATIONS: &[&str] = &[
     CREATE TABLE stand (journal TEXT NOT NULL, writes INTEGER NOT NULL) STRICT;
     INSERT INTO stand VALUES (lower(hex(randomblob(16))), 0);
 ",
-    // Older journals have no addresses, so `machine` begins with the names in their rows. `day` is for the uptime: a
-    // row for each cluster and day since 1970 in UTC, which outlives the records of that day.
+    // Older journals have no addresses, so `machine` is seeded with the names in their rows. `day` stores uptime: one
+    // row per cluster and UTC day since 1970, which outlives the records of that day.
     "
     CREATE TABLE machine (
         cluster   TEXT NOT NULL,
@@ -69,74 +69,79 @@ const MIGRATIONS: &[&str] = &[
 ",
 ];
 
-/// The format that this program writes.
-const VERSION: i64 = MIGRATIONS.len() as i64;
-/// Since this format, every row has a checksum.
-pub(super) const SUMS_SINCE: usize = 3;
-/// Since this format, there are the tables `machine` and `day`.
+/// The schema version that this binary writes.
+const SCHEMA_VERSION: i64 = MIGRATIONS.len() as i64;
+/// The first schema version in which every row has a checksum.
+pub(super) const CHECKSUMS_SINCE: usize = 3;
+/// The first schema version with the tables `machine` and `day`.
 pub(super) const MACHINES_SINCE: usize = 4;
 
-/// The format of the file: 0 for an empty one.
+/// Returns the schema version of the file, or 0 if the file is empty.
 ///
 /// # Errors
-/// [`JournalError::Newer`] if the file is from a newer program, and errors of SQLite.
-pub(super) fn check(connection: &Connection, file: &Path) -> Result<usize, JournalError> {
+/// [`JournalError::NewerFormat`] if a newer binary wrote the file, and SQLite errors.
+pub(super) fn check_version(connection: &Connection, file: &Path) -> Result<usize, JournalError> {
     let found: i64 = connection
         .query_row("PRAGMA user_version", [], |row| row.get(0))
         .map_err(JournalError::sqlite("read the format of", file))?;
     match usize::try_from(found) {
-        Ok(version) if found <= VERSION => Ok(version),
-        _ => Err(JournalError::Newer { file: file.to_owned(), found, known: VERSION }),
+        Ok(version) if found <= SCHEMA_VERSION => Ok(version),
+        _ => Err(JournalError::NewerFormat { file: file.to_owned(), found, known: SCHEMA_VERSION }),
     }
 }
 
-/// Migrates the file to the current format, each step in its own transaction. An older program refuses the result, so
-/// the file is copied first.
+/// Migrates the file to the current schema version, one transaction per step. Makes a backup first, because older
+/// binaries reject the result.
 pub(super) fn migrate(connection: &mut Connection, file: &Path) -> Result<(), JournalError> {
-    let version = check(connection, file)?;
+    let version = check_version(connection, file)?;
     if (1..MIGRATIONS.len()).contains(&version) {
-        copy(connection, &file.with_file_name(format!("journal-format-{version}.sqlite")))?;
+        write_backup(connection, &file.with_file_name(format!("journal-format-{version}.sqlite")))?;
     }
     for (from, statements) in MIGRATIONS.iter().enumerate().skip(version) {
-        let step = |connection: &mut Connection| {
+        let apply_migration = |connection: &mut Connection| {
             let transaction = connection.transaction()?;
             transaction.execute_batch(statements)?;
             transaction.pragma_update(None, "user_version", from as i64 + 1)?;
             transaction.commit()
         };
-        step(connection).map_err(JournalError::sqlite("migrate", file))?;
+        apply_migration(connection).map_err(JournalError::sqlite("migrate", file))?;
     }
-    add_uuids(connection).and_then(|()| index_heirs(connection)).map_err(JournalError::sqlite("migrate", file))
+    add_uuids_column(connection)
+        .and_then(|()| create_successors_index(connection))
+        .map_err(JournalError::sqlite("migrate", file))
 }
 
-/// Every reader of a cluster's rows needs the renames. Older programs keep the index up to date without knowing it.
-fn index_heirs(connection: &Connection) -> rusqlite::Result<()> {
+/// Indexes the rename records, which every reader of a cluster's rows needs. The index also stays up to date under
+/// older binaries.
+fn create_successors_index(connection: &Connection) -> rusqlite::Result<()> {
     connection.execute_batch("CREATE INDEX IF NOT EXISTS record_heirs ON record (seq) WHERE kind = 'heirs'")
 }
 
-/// Format 4 exists with and without this column. It needs no format of its own, because a program that does not know
-/// the column still reads and writes the table.
-fn add_uuids(connection: &Connection) -> rusqlite::Result<()> {
+/// Adds the column `uuids`, which is optional in schema version 4. No version bump is needed: a binary that does not
+/// know the column can still read and write the table.
+fn add_uuids_column(connection: &Connection) -> rusqlite::Result<()> {
     if connection.prepare("SELECT 1 FROM pragma_table_info('machine') WHERE name = 'uuids'")?.exists([])? {
         return Ok(());
     }
     connection.execute_batch("ALTER TABLE machine ADD COLUMN uuids TEXT")
 }
 
-/// Writes the journal, with its write-ahead log, to one file. The file is complete, or absent.
-fn copy(connection: &Connection, to: &Path) -> Result<(), JournalError> {
-    let partial = to.with_extension("partial");
-    let made = private_files::write_atomic(&partial, "")
-        .and_then(|made| private_files::chown_to_dir_owner(&made, &partial).map(|()| made));
-    let made = made.map_err(JournalError::io("create", &partial))?;
+/// Atomically copies the journal, including its write-ahead log, to a single file.
+fn write_backup(connection: &Connection, destination: &Path) -> Result<(), JournalError> {
+    let partial = destination.with_extension("partial");
+    let backup_file = private_files::write_atomic(&partial, "")
+        .and_then(|backup_file| private_files::chown_to_dir_owner(&backup_file, &partial).map(|()| backup_file));
+    let backup_file = backup_file.map_err(JournalError::io("create", &partial))?;
     let copied = connection.execute("VACUUM INTO CAST(? AS TEXT)", [partial.as_os_str().as_encoded_bytes()]);
-    let kept = copied.map_err(JournalError::sqlite("copy the older", to)).and_then(|_| {
-        let kept =
-            made.sync_all().and_then(|()| fs::rename(&partial, to)).and_then(|()| private_files::sync_parent_dir(to));
-        kept.map_err(JournalError::io("write", to))
+    let result = copied.map_err(JournalError::sqlite("copy the older", destination)).and_then(|_| {
+        let result = backup_file
+            .sync_all()
+            .and_then(|()| fs::rename(&partial, destination))
+            .and_then(|()| private_files::sync_parent_dir(destination));
+        result.map_err(JournalError::io("write", destination))
     });
-    // On a full disk it would take the last room.
-    kept.inspect_err(|_| drop(fs::remove_file(&partial)))?;
-    tracing::warn!("the journal gets a newer format; {} is a copy for the older program", to.display());
+    // On a full disk, the partial file would use up the remaining space.
+    result.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    tracing::warn!("the journal gets a newer format; {} is a copy for the older program", destination.display());
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Opens the journal for writing: lock, check, migrate, settle what a crash left open, start the writer.
+//! Opens the journal for writing: locks, checks and migrates it, closes interrupted intents, and starts the writer
+//! thread.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,148 +9,161 @@ use std::thread::JoinHandle;
 use defib_engine::time::UnixMs;
 use rusqlite::{Connection, OpenFlags, TransactionBehavior};
 
-use super::body::{Acknowledged, Body};
-use super::error::{JournalError, Loss};
-use super::in_use::InUse;
-use super::lock::Lock;
-use super::mark::{Mark, Stand};
-use super::prune::{self, Limits};
-use super::remembered::{INTERRUPTED, Memory};
-use super::row::{self, Ended, INTENT_READ, IntentRow, Outcome, WriteBatch};
-use super::sum::Sealer;
-use super::writer::{self, BUSY_TIMEOUT, Job, Writer};
-use super::{FILE, owner, records, schema};
+use super::body::{LossAckBody, RecordBody};
+use super::checksum::ChecksumWriter;
+use super::error::{JournalError, JournalLoss};
+use super::lock::WriterLock;
+use super::mark::{HighWaterMark, JournalPosition};
+use super::open_files::OpenFiles;
+use super::prune::{self, RetentionLimits};
+use super::row::{self, INTENT_READ_COLUMNS, IntentOutcome, IntentRow, OutcomeRow, WriteBatch};
+use super::startup_state::{INTERRUPTED_DETAIL, LoadedJournal};
+use super::writer::{self, BUSY_TIMEOUT, JournalWriter, WriteJob};
+use super::{JOURNAL_FILE, permissions, records, schema};
 
-/// The most batches that wait for the disk. Further ones are refused.
-const QUEUE_MAX: usize = 256;
-/// The files of the journal in its folder, and those that must not be replaced while it is open.
-const FILES: [&str; 5] = [FILE, "journal.sqlite-wal", "journal.sqlite-shm", "lock", "alive"];
-const FILES_IN_USE: [&str; 4] = [FILE, "journal.sqlite-wal", "journal.sqlite-shm", "lock"];
+/// The maximum number of batches queued for the writer. Further batches are rejected.
+const QUEUE_CAPACITY: usize = 256;
+/// The files in the journal directory. `FILES_IN_USE` lists those that must not be replaced while the journal is open.
+const JOURNAL_FILES: [&str; 5] = [JOURNAL_FILE, "journal.sqlite-wal", "journal.sqlite-shm", "lock", "alive"];
+const FILES_IN_USE: [&str; 4] = [JOURNAL_FILE, "journal.sqlite-wal", "journal.sqlite-shm", "lock"];
 
-/// The journal, open for writing; there is one for each folder. Dropping it waits until the queue is written.
+/// A journal that is open for writing, at most one per directory. Dropping it blocks until the queue is flushed.
 #[derive(Debug)]
 pub struct Journal {
     file: PathBuf,
-    jobs: Option<SyncSender<Job>>,
+    jobs: Option<SyncSender<WriteJob>>,
     writer: Option<JoinHandle<()>>,
-    /// Released only after the writer has ended: fields drop after `Drop::drop`.
-    _lock: Lock,
+    /// Released only after the writer thread has exited: fields are dropped after `Drop::drop`.
+    _lock: WriterLock,
 }
 
-/// An open journal and what it remembers of earlier processes.
+/// An open journal and the state recovered from earlier processes.
 #[derive(Debug)]
-pub struct Opened {
-    /// The journal itself.
+pub struct OpenedJournal {
     pub journal: Journal,
-    /// What it remembers.
-    pub memory: Memory,
-    /// When it was opened.
-    pub at: UnixMs,
+    pub memory: LoadedJournal,
+    /// The time at which the journal was opened.
+    pub opened_at: UnixMs,
 }
 
-/// How a journal is opened.
+/// Options for opening a journal.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Manner {
-    pub(super) limits: Limits,
-    /// It belongs to a model, so it gets no mark.
-    pub(super) model: bool,
-    /// An operator has acknowledged the loss.
-    pub(super) acknowledged: bool,
+pub(super) struct JournalOpenOptions {
+    pub(super) limits: RetentionLimits,
+    /// The journal belongs to a simulation and gets no marker file.
+    pub(super) simulated: bool,
+    /// An operator has acknowledged the data loss.
+    pub(super) loss_acknowledged: bool,
 }
 
 impl Journal {
-    /// Opens or creates the journal in this folder. `now` becomes the end time of steps that a crash left open.
+    /// Opens or creates the journal in `dir`. `now` becomes the end time of steps that a crash interrupted.
     ///
-    /// The folder gets mode 0700 and the files 0600, whatever they had. A mark beside the folder stores what the
-    /// journal must remember.
+    /// Sets the mode of the directory to 0700 and of the files to 0600. A marker file next to the directory records how
+    /// much the journal must contain.
     ///
     /// # Errors
-    /// [`JournalError::Held`] if another process has it open, [`JournalError::Lost`], [`JournalError::Exposed`],
-    /// [`JournalError::Corrupt`], [`JournalError::Newer`], and errors of the system or SQLite. Nothing is ever deleted.
-    pub fn open(folder: &Path, now: UnixMs) -> Result<Opened, JournalError> {
-        Journal::open_as(folder, now, Manner::default())
+    /// [`JournalError::Locked`] if another process has it open, [`JournalError::Lost`], [`JournalError::WrongOwner`],
+    /// [`JournalError::Corrupt`], [`JournalError::NewerFormat`], and errors of the system or SQLite. Nothing is ever
+    /// deleted.
+    pub fn open(dir: &Path, now: UnixMs) -> Result<OpenedJournal, JournalError> {
+        Journal::open_with(dir, now, JournalOpenOptions::default())
     }
 
-    /// The same for a model's journal, which may be deleted at any time.
+    /// Like [`Journal::open`], for a simulation's journal, which may be deleted at any time.
     ///
     /// # Errors
-    /// The same, except [`JournalError::Lost`].
-    pub fn open_model(folder: &Path, now: UnixMs) -> Result<Opened, JournalError> {
-        Journal::open_as(folder, now, Manner { model: true, ..Manner::default() })
+    /// As for [`Journal::open`], except [`JournalError::Lost`].
+    pub fn open_simulated(dir: &Path, now: UnixMs) -> Result<OpenedJournal, JournalError> {
+        Journal::open_with(dir, now, JournalOpenOptions { simulated: true, ..JournalOpenOptions::default() })
     }
 
-    /// Accepts the loss, and continues with what the journal still has. Only an operator may decide this, and the
-    /// journal records who did. Returns the loss; `None` if nothing was lost.
+    /// Acknowledges data loss and continues with what remains in the journal. Only an operator may do this, and the
+    /// journal records who did. Returns the loss, or `None` if nothing was lost.
     ///
     /// # Errors
-    /// The same, except [`JournalError::Lost`].
-    pub fn acknowledge(folder: &Path, now: UnixMs, by: &str) -> Result<Option<Loss>, JournalError> {
-        let loss = match Journal::open(folder, now) {
+    /// As for [`Journal::open`], except [`JournalError::Lost`].
+    pub fn acknowledge_loss(dir: &Path, now: UnixMs, operator: &str) -> Result<Option<JournalLoss>, JournalError> {
+        let loss = match Journal::open(dir, now) {
             Ok(_) => return Ok(None),
             Err(JournalError::Lost { loss, .. }) => loss,
             Err(error) => return Err(error),
         };
-        let journal = Journal::open_as(folder, now, Manner { acknowledged: true, ..Manner::default() })?.journal;
-        let text = format!("the journal {loss}; acknowledged by {by}");
-        let body = Body::Journal(Acknowledged { by: by.to_owned(), text });
+        let journal = Journal::open_with(
+            dir,
+            now,
+            JournalOpenOptions { loss_acknowledged: true, ..JournalOpenOptions::default() },
+        )?
+        .journal;
+        let text = format!("the journal {loss}; acknowledged by {operator}");
+        let body = RecordBody::LossAcknowledged(LossAckBody { operator: operator.to_owned(), text });
         let (done, written) = std::sync::mpsc::channel();
-        let records = vec![records::life(body, now)];
+        let records = vec![records::process_record(body, now)];
         journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| drop(done.send(result)));
         written.recv().unwrap_or(Err(JournalError::Closed)).map(|()| Some(loss))
     }
 
-    pub(super) fn open_as(folder: &Path, now: UnixMs, manner: Manner) -> Result<Opened, JournalError> {
-        let Manner { limits, model, acknowledged } = manner;
-        let mark = (!model).then(|| Mark::of(folder));
-        let lost = |found: Option<&Stand>| match mark.as_ref().filter(|_| !acknowledged).map(|mark| mark.lost(found)) {
-            Some(Ok(Some(loss))) => Err(JournalError::Lost { folder: folder.to_owned(), loss }),
+    pub(super) fn open_with(
+        dir: &Path,
+        now: UnixMs,
+        options: JournalOpenOptions,
+    ) -> Result<OpenedJournal, JournalError> {
+        let JournalOpenOptions { limits, simulated: model, loss_acknowledged: acknowledged } = options;
+        let marker = (!model).then(|| HighWaterMark::for_dir(dir));
+        let check_loss = |found: Option<&JournalPosition>| match marker
+            .as_ref()
+            .filter(|_| !acknowledged)
+            .map(|marker| marker.detect_loss(found))
+        {
+            Some(Ok(Some(loss))) => Err(JournalError::Lost { dir: dir.to_owned(), loss }),
             Some(Err(error)) => Err(error),
             _ => Ok(()),
         };
-        // A folder that was moved away is not created again, so that it can be moved back.
-        if !folder.exists() {
-            lost(None)?;
+        // Do not recreate a directory that was moved away, so that it can be moved back.
+        if !dir.exists() {
+            check_loss(None)?;
         }
-        let file = folder.join(FILE);
-        owner::claim(folder, &FILES)?;
-        let lock = Lock::take(folder)?;
-        if std::fs::metadata(&file).map_or(0, |found| found.len()) == 0 {
-            lost(None)?;
+        let file = dir.join(JOURNAL_FILE);
+        permissions::secure_dir(dir, &JOURNAL_FILES)?;
+        let lock = WriterLock::acquire(dir)?;
+        if std::fs::metadata(&file).map_or(0, |metadata| metadata.len()) == 0 {
+            check_loss(None)?;
         }
         let mut connection = connect(&file, limits.pages)?;
         schema::migrate(&mut connection, &file)?;
-        let failed = JournalError::sqlite("read", &file);
+        let read_error = JournalError::sqlite("read", &file);
         if acknowledged {
-            Stand::begin_anew(&connection).map_err(JournalError::sqlite("write to", &file))?;
+            JournalPosition::regenerate_id(&connection).map_err(JournalError::sqlite("write to", &file))?;
         }
-        let stand = Stand::of(&connection).map_err(&failed)?;
-        lost(Some(&stand))?;
-        let settled = settle(&mut connection, now).map_err(JournalError::sqlite("settle", &file))?;
-        let memory = Memory::read(&connection, settled).map_err(&failed)?;
+        let position = JournalPosition::load(&connection).map_err(&read_error)?;
+        check_loss(Some(&position))?;
+        let interrupted =
+            close_interrupted_intents(&mut connection, now).map_err(JournalError::sqlite("settle", &file))?;
+        let memory = LoadedJournal::load(&connection, interrupted).map_err(&read_error)?;
         prune::prune(&mut connection, &limits).map_err(JournalError::sqlite("prune", &file))?;
-        writer::empty_log(&connection).map_err(JournalError::sqlite("write to", &file))?;
-        if let Some(mark) = &mark {
-            mark.raise(&stand)?;
+        writer::checkpoint_wal(&connection).map_err(JournalError::sqlite("write to", &file))?;
+        if let Some(marker) = &marker {
+            marker.raise(&position)?;
         }
-        let in_use = InUse::look(FILES_IN_USE.iter().map(|name| folder.join(name)))?;
+        let in_use = OpenFiles::capture(FILES_IN_USE.iter().map(|name| dir.join(name)))?;
 
-        let (sender, jobs) = sync_channel(QUEUE_MAX);
-        let writer = Writer { connection, file: file.clone(), limits, jobs, in_use, mark };
+        let (sender, jobs) = sync_channel(QUEUE_CAPACITY);
+        let writer = JournalWriter { connection, file: file.clone(), limits, jobs, in_use, marker };
         let writer = std::thread::Builder::new()
             .name("journal".to_owned())
             .spawn(move || writer.run())
             .map_err(JournalError::io("start the writer of", &file))?;
         let journal = Journal { file, jobs: Some(sender), writer: Some(writer), _lock: lock };
-        Ok(Opened { journal, memory, at: now })
+        Ok(OpenedJournal { journal, memory, opened_at: now })
     }
 
-    /// The journal's file.
+    /// Returns the path of the database file.
     #[must_use]
     pub fn file(&self) -> &Path {
         &self.file
     }
 
-    /// Queues a batch and returns at once. `reply` is called exactly once:
+    /// Queues a batch without blocking. `reply` is called exactly once:
     ///
     /// - with `Ok` when the batch is on the disk, by the writer thread,
     /// - with [`JournalError::QueueFull`] at once, by the caller's thread,
@@ -157,11 +171,11 @@ impl Journal {
     ///
     /// `reply` must neither block nor panic.
     pub fn append(&self, batch: WriteBatch, reply: impl FnOnce(Result<(), JournalError>) + Send + 'static) {
-        let job = Job { batch, reply: Box::new(reply) };
+        let job = WriteJob { batch, reply: Box::new(reply) };
         let Some(jobs) = &self.jobs else { return (job.reply)(Err(JournalError::Closed)) };
         match jobs.try_send(job) {
             Ok(()) => {}
-            Err(TrySendError::Full(job)) => (job.reply)(Err(JournalError::QueueFull(QUEUE_MAX))),
+            Err(TrySendError::Full(job)) => (job.reply)(Err(JournalError::QueueFull(QUEUE_CAPACITY))),
             Err(TrySendError::Disconnected(job)) => (job.reply)(Err(JournalError::Closed)),
         }
     }
@@ -178,53 +192,53 @@ impl Drop for Journal {
     }
 }
 
-fn connect(file: &Path, pages_max: u32) -> Result<Connection, JournalError> {
-    // SQLite would create the file with the umask's mode. Its other files get the mode and the owner of this one.
-    owner::open(file).map_err(JournalError::io("open", file))?;
+fn connect(file: &Path, max_pages: u32) -> Result<Connection, JournalError> {
+    // SQLite would create the file with the umask's mode. Its auxiliary files inherit this file's mode and owner.
+    permissions::open(file).map_err(JournalError::io("open", file))?;
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(file, flags).map_err(JournalError::sqlite("open", file))?;
-    let prepare = || {
+    let quick_check = || {
         connection.busy_timeout(BUSY_TIMEOUT)?;
-        // The format is read before the first write, so that a newer file stays unchanged.
+        // Check the schema version before the first write, so that a newer file is not modified.
         connection.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0))
     };
-    let verdict = prepare().map_err(JournalError::sqlite("check", file))?;
-    if verdict != "ok" {
-        return Err(JournalError::Corrupt { file: file.to_owned(), detail: verdict });
+    let integrity = quick_check().map_err(JournalError::sqlite("check", file))?;
+    if integrity != "ok" {
+        return Err(JournalError::Corrupt { file: file.to_owned(), detail: integrity });
     }
-    schema::check(&connection, file)?;
-    let settle = || {
+    schema::check_version(&connection, file)?;
+    let configure = || {
         let mode = connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get::<_, String>(0))?;
         connection.pragma_update(None, "synchronous", "FULL")?;
-        connection.pragma_update_and_check(None, "max_page_count", pages_max, |_| Ok(()))?;
+        connection.pragma_update_and_check(None, "max_page_count", max_pages, |_| Ok(()))?;
         Ok(mode)
     };
-    let mode = settle().map_err(JournalError::sqlite("prepare", file))?;
+    let mode = configure().map_err(JournalError::sqlite("prepare", file))?;
     if mode != "wal" {
-        // The file system has no shared memory, so readers beside the writer would not work.
+        // The file system does not support shared memory, so concurrent readers would not work.
         let reason = rusqlite::Error::InvalidParameterName(format!("journal mode is {mode}, not wal"));
-        return Err(JournalError::Sqlite { doing: "prepare", file: file.to_owned(), source: Arc::new(reason) });
+        return Err(JournalError::Sqlite { operation: "prepare", file: file.to_owned(), source: Arc::new(reason) });
     }
     Ok(connection)
 }
 
-/// Marks every open intent as *unknown*, in one transaction, and returns these intents.
-fn settle(connection: &mut Connection, now: UnixMs) -> rusqlite::Result<Vec<IntentRow>> {
+/// Marks every open intent as *unknown* in one transaction, and returns those intents.
+fn close_interrupted_intents(connection: &mut Connection, now: UnixMs) -> rusqlite::Result<Vec<IntentRow>> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    let mut open = transaction
-        .prepare(&format!("SELECT {INTENT_READ} FROM intent WHERE outcome IS NULL ORDER BY rowid"))?
-        .query_map([], |row| Ok((row.get("rowid")?, row::intent(row)?.0)))?
+    let mut open_intents = transaction
+        .prepare(&format!("SELECT {INTENT_READ_COLUMNS} FROM intent WHERE outcome IS NULL ORDER BY rowid"))?
+        .query_map([], |row| Ok((row.get("rowid")?, row::read_intent(row)?.0)))?
         .collect::<rusqlite::Result<Vec<(i64, IntentRow)>>>()?;
-    let mut sealer = Sealer::intents(&transaction)?;
-    for (number, intent) in &mut open {
-        let (outcome, detail) = (Outcome::Unknown, INTERRUPTED.to_owned());
-        let ended = Ended { step: intent.step.clone(), outcome, detail, ended_at_ms: now.0 };
-        writer::end(&transaction, *number, &ended, &mut sealer)?;
+    let mut checksums = ChecksumWriter::for_intents(&transaction)?;
+    for (rowid, intent) in &mut open_intents {
+        let (outcome, detail) = (IntentOutcome::Unknown, INTERRUPTED_DETAIL.to_owned());
+        let ended = OutcomeRow { step: intent.step.clone(), outcome, detail, ended_at_ms: now.0 };
+        writer::write_outcome(&transaction, *rowid, &ended, &mut checksums)?;
         intent.outcome = Some(ended.outcome);
         intent.detail = Some(ended.detail);
         intent.ended_at_ms = Some(ended.ended_at_ms);
     }
-    drop(sealer);
+    drop(checksums);
     transaction.commit()?;
-    Ok(open.into_iter().map(|(_, intent)| intent).collect())
+    Ok(open_intents.into_iter().map(|(_, intent)| intent).collect())
 }

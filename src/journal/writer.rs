@@ -1,4 +1,4 @@
-//! The writer thread: takes batches from the queue, commits them in groups, and answers each batch after its commit.
+//! The writer thread: takes batches from the queue, commits them in groups, and replies to each batch after its commit.
 
 use std::path::PathBuf;
 use std::sync::mpsc::Receiver;
@@ -8,63 +8,63 @@ use defib_engine::time::UnixMs;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
+use super::checksum::ChecksumWriter;
 use super::error::JournalError;
-use super::in_use::InUse;
-use super::mark::{Mark, Stand};
-use super::prune::{self, Limits};
-use super::row::{Ended, INTENT_COLUMNS, IntentRow, NewRecord, RECORD_VERSION, WriteBatch};
-use super::sum::Sealer;
-use super::{Body, days, heirs, records};
+use super::mark::{HighWaterMark, JournalPosition};
+use super::open_files::OpenFiles;
+use super::prune::{self, RetentionLimits};
+use super::row::{INTENT_COLUMNS, IntentRow, NewRecord, OutcomeRow, RECORD_VERSION, WriteBatch};
+use super::{RecordBody, records, successors, uptime};
 
-/// The most batches in one commit. It limits how long the first of them waits.
-const GROUP_MAX: usize = 64;
-/// The most bytes of a record's body.
-pub(super) const BODY_BYTES_MAX: usize = 256 * 1024;
-/// An outcome's text is cut after this many bytes.
-const DETAIL_BYTES_MAX: usize = 4 * 1024;
+/// The maximum number of batches per commit. Bounds the latency of the first batch.
+const MAX_BATCHES_PER_COMMIT: usize = 64;
+/// The maximum size of a record's body.
+pub(super) const MAX_BODY_BYTES: usize = 256 * 1024;
+/// An outcome's detail text is truncated to this size.
+const MAX_DETAIL_BYTES: usize = 4 * 1024;
 
-/// How long a write waits for a reader's snapshot or another program before it fails.
+/// How long a write waits for a reader's snapshot or another process before it fails.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an intent waits for readers before the write-ahead log stays as it is.
-const READERS_WITHIN: Duration = Duration::from_millis(100);
+/// How long the checkpoint after an intent waits for readers before it leaves the write-ahead log as it is.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The function that gets a batch's result.
-pub(super) type Reply = Box<dyn FnOnce(Result<(), JournalError>) + Send>;
+/// The callback that receives a batch's result.
+pub(super) type WriteCallback = Box<dyn FnOnce(Result<(), JournalError>) + Send>;
 
-/// Turns an error of SQLite into an error of this journal.
-type Failed<'a> = dyn Fn(rusqlite::Error) -> JournalError + 'a;
+/// Converts a SQLite error into a [`JournalError`].
+type SqliteErrorMapper<'a> = dyn Fn(rusqlite::Error) -> JournalError + 'a;
 
-/// A batch that waits for the disk.
-pub(super) struct Job {
+/// A queued batch and its callback.
+pub(super) struct WriteJob {
     pub(super) batch: WriteBatch,
-    pub(super) reply: Reply,
+    pub(super) reply: WriteCallback,
 }
 
-/// The only owner of a connection that writes.
-pub(super) struct Writer {
+/// The sole owner of the writing connection.
+pub(super) struct JournalWriter {
     pub(super) connection: Connection,
     pub(super) file: PathBuf,
-    pub(super) limits: Limits,
-    pub(super) jobs: Receiver<Job>,
-    pub(super) in_use: InUse,
-    /// `None` for a model's journal, which needs no mark.
-    pub(super) mark: Option<Mark>,
+    pub(super) limits: RetentionLimits,
+    pub(super) jobs: Receiver<WriteJob>,
+    pub(super) in_use: OpenFiles,
+    /// `None` for a simulation's journal, which needs no marker file.
+    pub(super) marker: Option<HighWaterMark>,
 }
 
-impl Writer {
-    /// Writes until every sender is gone and the queue is empty.
+impl JournalWriter {
+    /// Writes until every sender is dropped and the queue is empty.
     pub(super) fn run(mut self) {
-        let mut broken: Option<JournalError> = None;
+        let mut fatal_error: Option<JournalError> = None;
         let mut records_since_prune = 0;
         while let Ok(first) = self.jobs.recv() {
-            let group = self.group(first);
-            if let Some(error) = &broken {
-                answer(group, || Err(error.clone()));
+            let group = self.collect_group(first);
+            if let Some(error) = &fatal_error {
+                reply_to_all(group, || Err(error.clone()));
                 continue;
             }
             records_since_prune += group.iter().map(|job| job.batch.records.len()).sum::<usize>();
-            broken = self.commit(group);
-            if broken.is_none() && records_since_prune >= prune::EVERY_RECORDS {
+            fatal_error = self.commit_group(group);
+            if fatal_error.is_none() && records_since_prune >= prune::PRUNE_EVERY_RECORDS {
                 records_since_prune = 0;
                 if let Err(error) = prune::prune(&mut self.connection, &self.limits) {
                     tracing::warn!(file = %self.file.display(), %error, "cannot prune the journal");
@@ -73,10 +73,10 @@ impl Writer {
         }
     }
 
-    /// The first batch and those that wait behind it. An intent ends the group, so that nothing delays it further.
-    fn group(&self, first: Job) -> Vec<Job> {
+    /// Returns `first` and the batches queued behind it. An intent ends the group, so that nothing delays it further.
+    fn collect_group(&self, first: WriteJob) -> Vec<WriteJob> {
         let mut group = vec![first];
-        while group.len() < GROUP_MAX && group.last().is_some_and(|job| job.batch.intents.is_empty()) {
+        while group.len() < MAX_BATCHES_PER_COMMIT && group.last().is_some_and(|job| job.batch.intents.is_empty()) {
             match self.jobs.try_recv() {
                 Ok(job) => group.push(job),
                 Err(_) => break,
@@ -85,128 +85,143 @@ impl Writer {
         group
     }
 
-    /// Commits a group and answers it. If that fails, each batch is tried alone, so that only the bad one fails.
-    /// Returns the error after which nothing may be written any more.
-    fn commit(&mut self, group: Vec<Job>) -> Option<JournalError> {
+    /// Commits a group and replies to its jobs. On failure, retries each batch separately, so that only the bad one
+    /// fails. Returns the fatal error, if any, after which nothing may be written.
+    fn commit_group(&mut self, group: Vec<WriteJob>) -> Option<JournalError> {
         let batches: Vec<&WriteBatch> = group.iter().map(|job| &job.batch).collect();
-        let result = self.write(&batches);
-        let alone = group.len() == 1;
+        let result = self.write_batches(&batches);
+        let is_single = group.len() == 1;
         match result {
             Ok(()) => {
-                answer(group, || Ok(()));
+                reply_to_all(group, || Ok(()));
                 None
             }
-            Err(error) if alone || error.is_final() => {
-                let last = error.is_final().then(|| error.clone());
-                answer(group, || Err(error.clone()));
-                last
+            Err(error) if is_single || error.is_fatal() => {
+                let fatal = error.is_fatal().then(|| error.clone());
+                reply_to_all(group, || Err(error.clone()));
+                fatal
             }
             Err(_) => {
-                let mut broken = None;
+                let mut fatal_error = None;
                 for job in group {
-                    broken = match broken {
-                        None => self.commit(vec![job]),
+                    fatal_error = match fatal_error {
+                        None => self.commit_group(vec![job]),
                         Some(error) => {
-                            answer(vec![job], || Err(JournalError::clone(&error)));
+                            reply_to_all(vec![job], || Err(JournalError::clone(&error)));
                             Some(error)
                         }
                     };
                 }
-                broken
+                fatal_error
             }
         }
     }
 
-    fn write(&mut self, batches: &[&WriteBatch]) -> Result<(), JournalError> {
-        // Also checked before the commit: a log that belongs to a replaced file would be applied to the new file.
-        let written = self.in_use.check().and_then(|()| self.commit_all(batches)).and_then(|stand| self.keep(stand));
+    fn write_batches(&mut self, batches: &[&WriteBatch]) -> Result<(), JournalError> {
+        // Also check before the commit: the write-ahead log of a replaced file would be applied to the new file.
+        let written = self
+            .in_use
+            .check()
+            .and_then(|()| self.commit_all(batches))
+            .and_then(|position| self.make_durable(position));
         written.inspect_err(|error| {
-            if error.asks_for_a_start() {
-                self.let_go();
+            if error.requires_restart() {
+                self.disable_checkpoint_on_close();
             }
         })
     }
 
-    /// Commits the batches in one transaction. If any of them binds, returns the journal's new count.
-    fn commit_all(&mut self, batches: &[&WriteBatch]) -> Result<Option<Stand>, JournalError> {
-        let failed = JournalError::sqlite("write to", &self.file);
-        let transaction = self.connection.transaction_with_behavior(TransactionBehavior::Immediate).map_err(&failed)?;
+    /// Commits the batches in one transaction. If any of them restricts later actions, returns the journal's new write
+    /// count.
+    fn commit_all(&mut self, batches: &[&WriteBatch]) -> Result<Option<JournalPosition>, JournalError> {
+        let to_error = JournalError::sqlite("write to", &self.file);
+        let transaction =
+            self.connection.transaction_with_behavior(TransactionBehavior::Immediate).map_err(&to_error)?;
         for batch in batches {
             if !batch.days.is_empty() {
-                days::add(&transaction, &batch.days, self.limits.days).map_err(&failed)?;
+                uptime::add(&transaction, &batch.days, self.limits.days).map_err(&to_error)?;
             }
-            insert(&transaction, batch, &failed)?;
+            insert_batch(&transaction, batch, &to_error)?;
         }
-        let binds = batches.iter().any(|batch| batch.binds());
-        let stand = binds.then(|| Stand::count(&transaction).and_then(|()| Stand::of(&transaction)));
-        let stand = stand.transpose().map_err(&failed)?;
-        transaction.commit().map_err(&failed)?;
-        Ok(stand)
+        let restricts = batches.iter().any(|batch| batch.is_binding());
+        let position = restricts
+            .then(|| JournalPosition::increment(&transaction).and_then(|()| JournalPosition::load(&transaction)));
+        let position = position.transpose().map_err(&to_error)?;
+        transaction.commit().map_err(&to_error)?;
+        Ok(position)
     }
 
-    /// Makes sure that the next process finds the commit, before anybody gets the answer *durable*. Binding entries are
-    /// also moved out of the write-ahead log, so that its loss does not affect them.
-    fn keep(&mut self, bound: Option<Stand>) -> Result<(), JournalError> {
+    /// Ensures that the next process finds the commit before any caller is told that it is durable. Entries that
+    /// restrict later actions are also checkpointed, so that they survive the loss of the write-ahead log.
+    fn make_durable(&mut self, committed: Option<JournalPosition>) -> Result<(), JournalError> {
         self.in_use.check()?;
-        let Some(stand) = bound else { return Ok(()) };
-        if let Err(error) = empty_log(&self.connection) {
+        let Some(position) = committed else { return Ok(()) };
+        if let Err(error) = checkpoint_wal(&self.connection) {
             tracing::warn!(file = %self.file.display(), %error, "cannot take an intent out of the write-ahead log");
         }
-        self.in_use.may_have_shrunk();
-        if let Some(mark) = &self.mark {
-            mark.raise(&stand)?;
+        self.in_use.allow_shrink();
+        if let Some(marker) = &self.marker {
+            marker.raise(&position)?;
         }
         self.in_use.check()
     }
 
-    /// The files with the journal's names may belong to another journal by now. Closing this one must neither change
-    /// nor remove them.
-    fn let_go(&self) {
+    /// The journal's file names may refer to another journal by now. Closing this one must neither modify nor remove
+    /// those files.
+    fn disable_checkpoint_on_close(&self) {
         if let Err(error) = self.connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true) {
             tracing::warn!(file = %self.file.display(), %error, "cannot let go of the journal's files");
         }
     }
 }
 
-/// Moves the write-ahead log into the file, and empties it. If readers block this for too long, the log stays. It is
-/// just as durable.
-pub(super) fn empty_log(connection: &Connection) -> rusqlite::Result<()> {
-    connection.busy_timeout(READERS_WITHIN)?;
-    let emptied = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
+/// Checkpoints and truncates the write-ahead log. If readers block this for too long, the log stays, which is equally
+/// durable.
+pub(super) fn checkpoint_wal(connection: &Connection) -> rusqlite::Result<()> {
+    connection.busy_timeout(CHECKPOINT_TIMEOUT)?;
+    let result = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
     connection.busy_timeout(BUSY_TIMEOUT)?;
-    emptied
+    result
 }
 
-fn answer(group: Vec<Job>, result: impl Fn() -> Result<(), JournalError>) {
+fn reply_to_all(group: Vec<WriteJob>, result: impl Fn() -> Result<(), JournalError>) {
     for job in group {
         (job.reply)(result());
     }
 }
 
-fn insert(transaction: &Transaction<'_>, batch: &WriteBatch, failed: &Failed<'_>) -> Result<(), JournalError> {
+fn insert_batch(
+    transaction: &Transaction<'_>,
+    batch: &WriteBatch,
+    to_error: &SqliteErrorMapper<'_>,
+) -> Result<(), JournalError> {
     if let Some((at_ms, watched)) = &batch.watched {
-        for heirs in heirs::table::watch(transaction, watched).map_err(failed)? {
-            days::inherit(transaction, &heirs).map_err(failed)?;
-            tell(transaction, &[records::life(Body::Heirs(heirs), UnixMs(*at_ms))], failed)?;
+        for successors in successors::table::update_machines(transaction, watched).map_err(to_error)? {
+            uptime::inherit(transaction, &successors).map_err(to_error)?;
+            insert_records(
+                transaction,
+                &[records::process_record(RecordBody::Successors(successors), UnixMs(*at_ms))],
+                to_error,
+            )?;
         }
     }
     if !batch.intents.is_empty() {
-        reserve(transaction, &batch.intents).map_err(failed)?;
+        insert_intents(transaction, &batch.intents).map_err(to_error)?;
     }
     if !batch.outcomes.is_empty() {
-        let mut sealer = Sealer::intents(transaction).map_err(failed)?;
+        let mut checksums = ChecksumWriter::for_intents(transaction).map_err(to_error)?;
         for ended in &batch.outcomes {
-            let open = "SELECT rowid FROM intent WHERE step = ?1 AND outcome IS NULL";
-            let number = transaction.query_row(open, [&ended.step], |row| row.get(0)).optional().map_err(failed)?;
-            let Some(number) = number else { return Err(JournalError::NoIntent(ended.step.clone())) };
-            end(transaction, number, ended, &mut sealer).map_err(failed)?;
+            let sql = "SELECT rowid FROM intent WHERE step = ?1 AND outcome IS NULL";
+            let rowid = transaction.query_row(sql, [&ended.step], |row| row.get(0)).optional().map_err(to_error)?;
+            let Some(rowid) = rowid else { return Err(JournalError::NoIntent(ended.step.clone())) };
+            write_outcome(transaction, rowid, ended, &mut checksums).map_err(to_error)?;
         }
     }
-    if batch.records.is_empty() { Ok(()) } else { tell(transaction, &batch.records, failed) }
+    if batch.records.is_empty() { Ok(()) } else { insert_records(transaction, &batch.records, to_error) }
 }
 
-fn reserve(transaction: &Transaction<'_>, intents: &[IntentRow]) -> rusqlite::Result<()> {
-    let mut sealer = Sealer::intents(transaction)?;
+fn insert_intents(transaction: &Transaction<'_>, intents: &[IntentRow]) -> rusqlite::Result<()> {
+    let mut checksums = ChecksumWriter::for_intents(transaction)?;
     let mut statement = transaction.prepare(&format!(
         "INSERT INTO intent ({INTENT_COLUMNS}) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14)"
     ))?;
@@ -222,51 +237,55 @@ fn reserve(transaction: &Transaction<'_>, intents: &[IntentRow]) -> rusqlite::Re
             intent.class,
             intent.reserved_at_ms,
             intent.outcome.map(|outcome| outcome.name()),
-            intent.detail.as_deref().map(clip),
+            intent.detail.as_deref().map(truncate_detail),
             intent.ended_at_ms,
             intent.reserved_boot.as_ref().map(|boot| &boot.id),
             intent.reserved_boot.as_ref().map(|boot| i64::try_from(boot.uptime.as_millis()).unwrap_or(i64::MAX)),
         ])?;
-        sealer.seal(transaction.last_insert_rowid())?;
+        checksums.update_checksum(transaction.last_insert_rowid())?;
     }
     Ok(())
 }
 
-fn tell(transaction: &Transaction<'_>, records: &[NewRecord], failed: &Failed<'_>) -> Result<(), JournalError> {
-    let mut sealer = Sealer::records(transaction).map_err(failed)?;
+fn insert_records(
+    transaction: &Transaction<'_>,
+    records: &[NewRecord],
+    to_error: &SqliteErrorMapper<'_>,
+) -> Result<(), JournalError> {
+    let mut checksums = ChecksumWriter::for_records(transaction).map_err(to_error)?;
     let mut statement = transaction
         .prepare("INSERT INTO record (at_ms, cluster, kind, version, body) VALUES (?1, ?2, ?3, ?4, ?5)")
-        .map_err(failed)?;
+        .map_err(to_error)?;
     for record in records {
-        let columns = record.body.columns().map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()));
-        let (kind, body) = columns.map_err(failed)?;
+        let columns = record.body.to_columns().map_err(|error| rusqlite::Error::ToSqlConversionFailure(error.into()));
+        let (kind, body) = columns.map_err(to_error)?;
         let body = body.to_string();
-        // The size of the configuration limits the heirs, and none of them may be left out.
-        if body.len() > BODY_BYTES_MAX && !matches!(record.body, Body::Heirs(_)) {
-            return Err(JournalError::TooLarge { kind, bytes: body.len(), limit: BODY_BYTES_MAX });
+        // The size of the configuration bounds the successor record, and no successor may be omitted.
+        if body.len() > MAX_BODY_BYTES && !matches!(record.body, RecordBody::Successors(_)) {
+            return Err(JournalError::TooLarge { kind, bytes: body.len(), limit: MAX_BODY_BYTES });
         }
-        statement.execute(params![record.at_ms, record.cluster, kind, RECORD_VERSION, body]).map_err(failed)?;
-        sealer.seal(transaction.last_insert_rowid()).map_err(failed)?;
+        statement.execute(params![record.at_ms, record.cluster, kind, RECORD_VERSION, body]).map_err(to_error)?;
+        checksums.update_checksum(transaction.last_insert_rowid()).map_err(to_error)?;
     }
     Ok(())
 }
 
-/// Writes the outcome of the step in this row.
-pub(super) fn end(
+/// Writes the step's outcome to the intent row `rowid`.
+pub(super) fn write_outcome(
     connection: &Connection,
-    number: i64,
-    ended: &Ended,
-    sealer: &mut Sealer<'_>,
+    rowid: i64,
+    ended: &OutcomeRow,
+    checksums: &mut ChecksumWriter<'_>,
 ) -> rusqlite::Result<()> {
-    let sound = sealer.is_right(number)?;
-    let Ended { outcome, detail, ended_at_ms, .. } = ended;
+    let was_valid = checksums.has_valid_checksum(rowid)?;
+    let OutcomeRow { outcome, detail, ended_at_ms, .. } = ended;
     connection.execute(
         "UPDATE intent SET outcome = ?2, detail = ?3, ended_at_ms = ?4 WHERE rowid = ?1",
-        params![number, outcome.name(), clip(detail), ended_at_ms],
+        params![rowid, outcome.name(), truncate_detail(detail), ended_at_ms],
     )?;
-    if sound { sealer.seal(number) } else { Ok(()) }
+    if was_valid { checksums.update_checksum(rowid) } else { Ok(()) }
 }
 
-fn clip(text: &str) -> &str {
-    &text[..text.floor_char_boundary(DETAIL_BYTES_MAX)]
+fn truncate_detail(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_DETAIL_BYTES)]
 }

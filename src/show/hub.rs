@@ -16,7 +16,7 @@ use defib_base::clock::Clock;
 use defib_engine::command::{CommandReply, OperatorAction, OperatorCommand};
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::ClusterStatus;
-use defib_journal::{NewRecord, Notice, Seen};
+use defib_journal::{NewRecord, NoticeAck, NoticeBody};
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -117,7 +117,7 @@ struct Board {
 #[derive(Debug)]
 struct Told {
     ticket: String,
-    seen: Option<Seen>,
+    seen: Option<NoticeAck>,
 }
 
 impl Told {
@@ -263,12 +263,12 @@ impl Hub {
     }
 
     /// Notes the newest message of every outage that is not over. The tickets of all others expire.
-    pub(crate) fn offer(&self, open: &[Notice]) {
+    pub(crate) fn offer(&self, open: &[NoticeBody]) {
         let mut board = self.board();
         let mut before = std::mem::take(&mut board.told);
-        for notice in open.iter().filter(|notice| !notice.ticket.is_empty()) {
-            let same = before.remove(&notice.cluster).filter(|told| told.ticket == notice.ticket);
-            let new = || Told { ticket: notice.ticket.clone(), seen: notice.seen.clone() };
+        for notice in open.iter().filter(|notice| !notice.ack_token.is_empty()) {
+            let same = before.remove(&notice.cluster).filter(|told| told.ticket == notice.ack_token);
+            let new = || Told { ticket: notice.ack_token.clone(), seen: notice.ack.clone() };
             board.told.insert(notice.cluster.clone(), same.unwrap_or_else(new));
         }
     }
@@ -279,7 +279,7 @@ impl Hub {
     }
 
     /// The clusters whose outages have one of these tickets, each with who has seen it. A hyphen separates tickets.
-    pub(crate) fn outages(&self, tickets: &str) -> Vec<(String, Option<Seen>)> {
+    pub(crate) fn outages(&self, tickets: &str) -> Vec<(String, Option<NoticeAck>)> {
         let board = self.board();
         let named = board.told.iter().filter(|(_, told)| told.is_among(tickets));
         named.map(|(cluster, told)| (cluster.clone(), told.seen.clone())).collect()
@@ -290,7 +290,7 @@ impl Hub {
         if self.outages(tickets).iter().all(|(_, seen)| seen.is_some()) {
             return;
         }
-        let seen = Seen { by: by.to_owned(), at_ms: self.clock.now().wall.0 };
+        let seen = NoticeAck { name: by.to_owned(), at_ms: self.clock.now().wall.0 };
         self.change(|board, revision| {
             for (cluster, told) in board.told.iter_mut().filter(|(_, told)| told.is_among(tickets)) {
                 told.seen.get_or_insert_with(|| seen.clone());
@@ -390,7 +390,7 @@ impl Owed {
 
 #[cfg(test)]
 mod tests {
-    use defib_journal::body::{Body, Text};
+    use defib_journal::body::{RecordBody, TextBody};
     use defib_journal::records;
 
     use super::*;
@@ -411,11 +411,17 @@ mod tests {
         hub.publish("prod", &ClusterStatus::default());
         let seen = hub.revision("");
         for number in 0..RECORDS_MAX + 5 {
-            hub.tell(&records::life(Body::Ending(Text { text: number.to_string() }), defib_engine::time::UnixMs(1)));
+            hub.tell(&records::process_record(
+                RecordBody::ShuttingDown(TextBody { text: number.to_string() }),
+                defib_engine::time::UnixMs(1),
+            ));
         }
         let told = hub.records_after(seen);
         assert_eq!(told.len(), RECORDS_MAX, "what nobody reads is forgotten");
-        assert_eq!(told.last().unwrap().1.body, Body::Ending(Text { text: (RECORDS_MAX + 4).to_string() }));
+        assert_eq!(
+            told.last().unwrap().1.body,
+            RecordBody::ShuttingDown(TextBody { text: (RECORDS_MAX + 4).to_string() })
+        );
         assert!(hub.records_after(told.last().unwrap().0).is_empty());
         assert_eq!(hub.latest("prod").0, seen, "a record is no change of a status");
     }
@@ -423,13 +429,13 @@ mod tests {
     #[test]
     fn a_ticket_takes_only_its_own_outage_and_only_once() {
         let (hub, _questions) = hub();
-        let told = |cluster: &str, ticket: &str| Notice {
+        let told = |cluster: &str, ticket: &str| NoticeBody {
             cluster: cluster.into(),
-            ticket: ticket.into(),
-            ..Notice::default()
+            ack_token: ticket.into(),
+            ..NoticeBody::default()
         };
         let by =
-            |ticket: &str| Vec::from_iter(hub.outages(ticket).into_iter().map(|(_, seen)| seen.map(|seen| seen.by)));
+            |ticket: &str| Vec::from_iter(hub.outages(ticket).into_iter().map(|(_, seen)| seen.map(|seen| seen.name)));
         hub.offer(&[told("prod", "aa"), told("edge", "bb"), told("old", "")]);
         for (tickets, by) in [("", "Eve"), ("a", "Eve"), ("aaa", "Eve"), ("cc-aa", "Kim"), ("aa", "Ann")] {
             hub.see(tickets, by);

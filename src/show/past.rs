@@ -11,9 +11,12 @@ use std::collections::BTreeMap;
 
 use defib_engine::finding::FindingKey;
 use defib_engine::record::{IncidentState, RunOutcome};
-use defib_journal::body::{self, Acted, Change, Command, Decision, Finding, Harm, Hold, Incident, Order, Route};
-use defib_journal::heirs::Heir;
-use defib_journal::{Body, Outcome, RecordRow, restore};
+use defib_journal::body::{
+    self, BlockerBody, CommandBody, CommandKind, ConditionChange, DecisionBody, FindingBody, HarmBody, IncidentBody,
+    OutcomeBody, RouteBody,
+};
+use defib_journal::successors::ClusterSuccessor;
+use defib_journal::{IntentOutcome, RecordBody, RecordRow, restore};
 
 use crate::api::{Level, Named};
 pub(crate) use state::{Raised, causes, finding, unjudged};
@@ -63,7 +66,7 @@ pub struct Past {
     pub clusters: BTreeMap<String, Cluster>,
     /// The newest end of an action or a run that may have changed something, also of an earlier process; with its
     /// cluster.
-    pub last_action: Option<(String, Row<Body>)>,
+    pub last_action: Option<(String, Row<RecordBody>)>,
     unknown: Cluster,
 }
 
@@ -71,29 +74,29 @@ pub struct Past {
 #[derive(Debug, Default)]
 pub struct Cluster {
     /// What the daemon showed last.
-    pub shown: Option<Row<body::State>>,
+    pub shown: Option<Row<body::StateBody>>,
     /// A process runs, and has judged the cluster.
     pub(crate) watched: bool,
     /// Each layer's level by its name; none while no process runs.
     pub(crate) layers: Option<BTreeMap<String, String>>,
     /// The open findings, by name and scope.
-    pub findings: BTreeMap<[String; 2], Row<Finding>>,
+    pub findings: BTreeMap<[String; 2], Row<FindingBody>>,
     /// When a row was last about each finding, Unix milliseconds.
     heard: BTreeMap<[String; 2], i64>,
     /// The open incidents, by id.
-    pub incidents: BTreeMap<String, Row<Incident>>,
+    pub incidents: BTreeMap<String, Row<IncidentBody>>,
     /// The blocks, by playbook, node and check.
-    pub holds: BTreeMap<[String; 3], Row<Hold>>,
+    pub holds: BTreeMap<[String; 3], Row<BlockerBody>>,
     /// The route while it bypasses the VIP.
-    pub route: Option<Row<Route>>,
+    pub route: Option<Row<RouteBody>>,
     /// What got worse after an action and is not acknowledged, by playbook and node under their newest names.
-    pub harms: BTreeMap<[String; 2], Row<Harm>>,
+    pub harms: BTreeMap<[String; 2], Row<HarmBody>>,
     /// The newest pause that nobody has ended. Its time may be over.
-    pub(crate) pause: Option<Row<Command>>,
+    pub(crate) pause: Option<Row<CommandBody>>,
     /// All rows of each incident so far, by id.
-    pub incident_rows: BTreeMap<String, Vec<Row<Incident>>>,
+    pub incident_rows: BTreeMap<String, Vec<Row<IncidentBody>>>,
     /// The blocks that have ended, each with its end in Unix milliseconds.
-    pub(crate) ended_holds: Vec<(Row<Hold>, i64)>,
+    pub(crate) ended_holds: Vec<(Row<BlockerBody>, i64)>,
     /// All runs so far, the oldest first.
     pub runs: Vec<Run>,
 }
@@ -102,12 +105,12 @@ pub struct Cluster {
 #[derive(Debug)]
 pub struct Run {
     /// The decision that began it.
-    pub decided: Row<Decision>,
+    pub decided: Row<DecisionBody>,
     /// Its actions and their outcomes.
-    pub steps: Vec<Row<Acted>>,
+    pub steps: Vec<Row<OutcomeBody>>,
     /// `None`: it still runs, or was cut off.
-    pub ended: Option<Row<body::Run>>,
-    pub(crate) harm: Option<Row<Harm>>,
+    pub ended: Option<Row<body::RunBody>>,
+    pub(crate) harm: Option<Row<HarmBody>>,
 }
 
 impl Past {
@@ -125,10 +128,10 @@ impl Past {
         let (mut past, mut rows) = (Past::default(), rows.into_iter().peekable());
         let (mut first, mut now_ms) = (None, i64::MIN);
         while let Some(row) = rows.next() {
-            if let Body::Start(start) = &row.body {
+            if let RecordBody::Start(start) = &row.body {
                 // Only the sign of life shows how long a killed process ran on after its last row.
                 past.stop();
-                changed(&past, start.lived_until_ms.unwrap_or(now_ms).clamp(now_ms, row.at_ms.max(now_ms)), row.seq);
+                changed(&past, start.last_heartbeat_ms.unwrap_or(now_ms).clamp(now_ms, row.at_ms.max(now_ms)), row.seq);
             }
             past.take(row);
             now_ms = row.at_ms.max(now_ms);
@@ -153,7 +156,7 @@ impl Past {
     }
 
     /// The same for a reader that runs as long as the daemon: what has ended is forgotten, so the fold does not grow.
-    pub fn follow(&mut self, row: Stamp, cluster: &str, body: &Body) -> Option<News> {
+    pub fn follow(&mut self, row: Stamp, cluster: &str, body: &RecordBody) -> Option<News> {
         let news = self.apply(row, cluster, body);
         if let Some(cluster) = self.clusters.get_mut(cluster) {
             cluster.forget_ended();
@@ -161,22 +164,22 @@ impl Past {
         news
     }
 
-    fn apply(&mut self, row: Stamp, cluster: &str, body: &Body) -> Option<News> {
+    fn apply(&mut self, row: Stamp, cluster: &str, body: &RecordBody) -> Option<News> {
         match body {
-            Body::Start(start) => {
+            RecordBody::Start(start) => {
                 (self.mode, self.model) = (start.mode.clone(), start.model);
                 self.clusters.values_mut().for_each(|cluster| cluster.begin_anew(row.at_ms));
             }
-            Body::Stop(_) => self.stop(),
-            Body::Reload(reload) if !reload.refused => {
+            RecordBody::Stop(_) => self.stop(),
+            RecordBody::Reload(reload) if !reload.refused => {
                 self.mode.clone_from(&reload.mode);
                 for (_, gone) in self.clusters.iter_mut().filter(|(name, _)| !reload.watched.contains(name)) {
                     gone.begin_anew(row.at_ms);
                     (gone.route, gone.harms) = (None, BTreeMap::new());
                 }
             }
-            Body::Heirs(all) => {
-                self.inherit(&all.heirs);
+            RecordBody::Successors(all) => {
+                self.inherit(&all.successors);
                 // The engine reports its findings again under the new name.
                 for name in all.renamed.values() {
                     self.clusters.entry(name.clone()).or_default().begin_anew(row.at_ms);
@@ -185,8 +188,8 @@ impl Past {
             _ if cluster.is_empty() => {}
             _ => {
                 let acted = match body {
-                    Body::Run(run) => run.end() != Some(RunOutcome::InstructionsIssued),
-                    Body::Outcome(step) => !step.is_evidence(),
+                    RecordBody::Run(run) => run.outcome() != Some(RunOutcome::InstructionsIssued),
+                    RecordBody::Outcome(step) => !step.is_evidence(),
                     _ => false,
                 };
                 if acted {
@@ -206,10 +209,10 @@ impl Past {
     }
 
     /// A harm stays until somebody acknowledges it under its new names. A pause goes with it.
-    fn inherit(&mut self, heirs: &[Heir]) {
+    fn inherit(&mut self, heirs: &[ClusterSuccessor]) {
         let from = heirs.iter().map(|heir| self.cluster(&heir.from));
         let before: Vec<_> = from.map(|from| (from.harms.clone(), from.pause.clone())).collect();
-        for heir in heirs.iter().filter(|heir| heir.sure) {
+        for heir in heirs.iter().filter(|heir| heir.certain) {
             if let Some(from) = self.clusters.get_mut(&heir.from) {
                 (from.harms, from.pause) = (BTreeMap::new(), None);
             }
@@ -240,26 +243,31 @@ impl Cluster {
         self.runs.clear();
         self.incident_rows.retain(|_, rows| {
             rows.drain(..rows.len().saturating_sub(1));
-            rows.iter().any(|(_, one)| !one.is(IncidentState::Closed))
+            rows.iter().any(|(_, one)| !one.has_state(IncidentState::Closed))
         });
     }
 
     /// What this row would mean now.
-    fn news(&self, body: &Body) -> Option<News> {
-        let exhausted = |one: &Incident| one.is(IncidentState::Exhausted);
+    fn news(&self, body: &RecordBody) -> Option<News> {
+        let exhausted = |one: &IncidentBody| one.has_state(IncidentState::Exhausted);
         match body {
-            Body::Finding(one) if one.change == Change::Raised => {
+            RecordBody::Finding(one) if one.change == ConditionChange::Raised => {
                 Some(News::Found { last_ms: self.heard.get(&[one.finding.clone(), one.scope.clone()]).copied() })
             }
-            Body::Outcome(one) if one.is_evidence() => None,
-            Body::Outcome(one) if matches!(one.outcome(), Some(Outcome::Done | Outcome::Unknown)) => Some(News::Acted),
-            Body::Run(one)
-                if matches!(one.end(), Some(RunOutcome::Failed | RunOutcome::Recurred | RunOutcome::Interrupted)) =>
+            RecordBody::Outcome(one) if one.is_evidence() => None,
+            RecordBody::Outcome(one) if matches!(one.outcome(), Some(IntentOutcome::Done | IntentOutcome::Unknown)) => {
+                Some(News::Acted)
+            }
+            RecordBody::Run(one)
+                if matches!(
+                    one.outcome(),
+                    Some(RunOutcome::Failed | RunOutcome::Recurred | RunOutcome::Interrupted)
+                ) =>
             {
                 Some(News::Failed)
             }
-            Body::Harm(_) => Some(News::NeedsPerson),
-            Body::Incident(one) if exhausted(one) => {
+            RecordBody::Harm(_) => Some(News::NeedsPerson),
+            RecordBody::Incident(one) if exhausted(one) => {
                 let before = self.incident_rows.get(&one.incident).and_then(|rows| rows.last());
                 before.is_none_or(|(_, before)| !exhausted(before)).then_some(News::NeedsPerson)
             }
@@ -267,46 +275,48 @@ impl Cluster {
         }
     }
 
-    fn take(&mut self, row: Stamp, body: &Body) {
+    fn take(&mut self, row: Stamp, body: &RecordBody) {
         match body {
-            Body::State(one) => (self.shown, self.watched) = (Some((row, (**one).clone())), true),
-            Body::Layers(levels) => {
+            RecordBody::State(one) => (self.shown, self.watched) = (Some((row, (**one).clone())), true),
+            RecordBody::Layers(levels) => {
                 self.layers = Some(levels.clone());
                 self.watched |= levels.values().all(|level| level != Level::Unknown.name());
             }
-            Body::Finding(one) => {
+            RecordBody::Finding(one) => {
                 let key = [one.finding.clone(), one.scope.clone()];
                 self.heard.insert(key.clone(), row.at_ms);
                 self.findings.remove(&key);
-                if one.change == Change::Raised {
+                if one.change == ConditionChange::Raised {
                     self.findings.insert(key, (row, one.clone()));
-                    self.watched |= restore::key(&one.finding, &one.scope).is_some();
+                    self.watched |= restore::parse_finding_key(&one.finding, &one.scope).is_some();
                 }
             }
-            Body::Incident(one) => {
+            RecordBody::Incident(one) => {
                 self.incident_rows.entry(one.incident.clone()).or_default().push((row, one.clone()));
                 self.incidents.remove(&one.incident);
-                let open = !one.is(IncidentState::Closed);
+                let open = !one.has_state(IncidentState::Closed);
                 self.incidents.extend(open.then(|| (one.incident.clone(), (row, one.clone()))));
             }
-            Body::Hold(one) => {
+            RecordBody::Blocker(one) => {
                 let key = [one.playbook.clone(), one.node.clone(), one.check.clone()];
                 self.ended_holds.extend(self.holds.remove(&key).map(|hold| (hold, row.at_ms)));
-                self.holds.extend((one.change == Change::Raised).then(|| (key, (row, one.clone()))));
+                self.holds.extend((one.change == ConditionChange::Raised).then(|| (key, (row, one.clone()))));
             }
-            Body::Route(one) => self.route = one.direct.then(|| (row, one.clone())),
-            Body::Command(one) => match (&one.command, &one.playbook, &one.node) {
-                (Order::Pause, ..) => self.pause = Some((row, one.clone())),
-                (Order::Resume, ..) => self.pause = None,
-                (Order::Ack, Some(playbook), Some(node)) => _ = self.harms.remove(&[playbook.clone(), node.clone()]),
+            RecordBody::Route(one) => self.route = one.direct.then(|| (row, one.clone())),
+            RecordBody::Command(one) => match (&one.command, &one.playbook, &one.node) {
+                (CommandKind::Pause, ..) => self.pause = Some((row, one.clone())),
+                (CommandKind::Resume, ..) => self.pause = None,
+                (CommandKind::Ack, Some(playbook), Some(node)) => {
+                    _ = self.harms.remove(&[playbook.clone(), node.clone()])
+                }
                 _ => {}
             },
-            Body::Decision(one) => {
+            RecordBody::Decision(one) => {
                 self.runs.push(Run { decided: (row, one.clone()), steps: Vec::new(), ended: None, harm: None })
             }
-            Body::Outcome(one) => self.run_mut(&one.run).for_each(|run| run.steps.push((row, one.clone()))),
-            Body::Run(one) => self.run_mut(&one.run).for_each(|run| run.ended = Some((row, one.clone()))),
-            Body::Harm(one) => {
+            RecordBody::Outcome(one) => self.run_mut(&one.run).for_each(|run| run.steps.push((row, one.clone()))),
+            RecordBody::Run(one) => self.run_mut(&one.run).for_each(|run| run.ended = Some((row, one.clone()))),
+            RecordBody::Harm(one) => {
                 self.harms = BTreeMap::from([([one.playbook.clone(), one.node.clone()], (row, one.clone()))]);
                 self.run_mut(&one.run).for_each(|run| run.harm = Some((row, one.clone())));
             }
@@ -320,15 +330,15 @@ impl Cluster {
 
     /// The open findings that this version knows.
     pub(crate) fn open(&self) -> BTreeMap<FindingKey, Raised> {
-        let known = |(row, one): &Row<Finding>| {
-            let raised = Raised { seq: row.seq, at_ms: row.at_ms, text: one.text.clone(), passes: one.passes };
-            Some((restore::key(&one.finding, &one.scope)?, raised))
+        let known = |(row, one): &Row<FindingBody>| {
+            let raised = Raised { seq: row.seq, at_ms: row.at_ms, text: one.text.clone(), passes: one.flapping };
+            Some((restore::parse_finding_key(&one.finding, &one.scope)?, raised))
         };
         self.findings.values().filter_map(known).collect()
     }
 
     /// What blocks this playbook on this node.
-    pub(crate) fn blocks(&self, playbook: &str, node: &str) -> Vec<&Hold> {
+    pub(crate) fn blocks(&self, playbook: &str, node: &str) -> Vec<&BlockerBody> {
         self.holds.values().map(|(_, one)| one).filter(|one| one.playbook == playbook && one.node == node).collect()
     }
 
@@ -347,10 +357,15 @@ impl Cluster {
 }
 
 /// Whether such a row can change the state of a cluster, its layers or its root.
-fn changes_state(body: &Body) -> bool {
+fn changes_state(body: &RecordBody) -> bool {
     matches!(
         body,
-        Body::State(_) | Body::Layers(_) | Body::Finding(_) | Body::Incident(_) | Body::Start(_) | Body::Stop(_)
+        RecordBody::State(_)
+            | RecordBody::Layers(_)
+            | RecordBody::Finding(_)
+            | RecordBody::Incident(_)
+            | RecordBody::Start(_)
+            | RecordBody::Stop(_)
     )
 }
 
@@ -373,7 +388,8 @@ mod tests {
                 ("incident", json!({"incident": id, "state": "exhausted"})),
                 ("incident", json!({"incident": id, "state": if number == 99 { "exhausted" } else { "closed" }})),
             ];
-            let news = rows.map(|(kind, body)| past.follow(Stamp::default(), "prod", &Body::read(kind, &body)));
+            let news =
+                rows.map(|(kind, body)| past.follow(Stamp::default(), "prod", &RecordBody::from_columns(kind, &body)));
             assert_eq!(news, [None, None, None, None, Some(News::NeedsPerson), None]);
         }
         let prod = past.cluster("prod");

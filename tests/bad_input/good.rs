@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use defib::journal::recording::Keeper;
-use defib::journal::recording::Recorder;
-use defib::journal::{Body, Journal, NewRecord, WriteBatch};
+use defib::journal::recording::FlightRecorder;
+use defib::journal::recording::RecordingWriter;
+use defib::journal::{Journal, NewRecord, RecordBody, WriteBatch};
 use defib::playbook::{self, BUILTIN_PLAYBOOKS, builtin_text};
 use defib_engine::record::{IncidentState, JournalBatch, JournalRecord};
 use defib_engine::saved::SavedState;
@@ -92,12 +92,17 @@ fn recording() -> Vec<u8> {
         mono: MonotonicTime(tick),
         wall: UnixMs(1_771_286_400_000 + i64::try_from(tick).unwrap()),
     };
-    let mut recorder =
-        Recorder::new(&settings, &SavedState::default(), now(0), true, Keeper::start(folder.path()).unwrap());
+    let mut recorder = FlightRecorder::new(
+        &settings,
+        &SavedState::default(),
+        now(0),
+        true,
+        RecordingWriter::start(folder.path()).unwrap(),
+    );
     let cluster = CLUSTER.to_owned();
     for second in 1..10 {
-        world.advance(MonotonicTime(second * 1_000), true).iter().for_each(|event| recorder.takes(event));
-        recorder.turns(now(second * 1_000), std::iter::once(&cluster));
+        world.advance(MonotonicTime(second * 1_000), true).iter().for_each(|event| recorder.record_event(event));
+        recorder.record_turn(now(second * 1_000), std::iter::once(&cluster));
         if second == 3 {
             let (incident, text) = ("I-1".to_owned(), String::new());
             let record = JournalRecord::Incident {
@@ -107,7 +112,7 @@ fn recording() -> Vec<u8> {
                 findings: Vec::new(),
                 text,
             };
-            recorder.wrote(&JournalBatch {
+            recorder.record_batch(&JournalBatch {
                 id: 1,
                 cluster: cluster.clone(),
                 records: vec![record],
@@ -122,9 +127,9 @@ fn recording() -> Vec<u8> {
 
 fn journal() -> Vec<u8> {
     let folder = tempfile::tempdir().unwrap();
-    let journal = Journal::open_model(folder.path(), UnixMs(1_771_286_400_000)).unwrap().journal;
+    let journal = Journal::open_simulated(folder.path(), UnixMs(1_771_286_400_000)).unwrap().journal;
     let body = serde_json::json!({"finding": "apiserver-down", "scope": "cp1", "change": "raised", "text": "closed"});
-    let record = NewRecord { at_ms: 1, cluster: "prod".to_owned(), body: Body::read("finding", &body) };
+    let record = NewRecord { at_ms: 1, cluster: "prod".to_owned(), body: RecordBody::from_columns("finding", &body) };
     journal.append(WriteBatch { records: vec![record], ..WriteBatch::default() }, |result| result.unwrap());
     drop(journal);
     std::fs::read(folder.path().join("journal.sqlite")).unwrap()

@@ -14,7 +14,7 @@ use defib::client::{certificate, talos};
 use defib::daemon::replay;
 use defib::hypervisor::proxmox::api::{Cluster, HostStatus, Resources, Rights, Task, Upid, VmConfig, VmStatus};
 use defib::journal::recording::{Recording, RecordingError};
-use defib::journal::{Bad, Journal, JournalError, Reader, restore};
+use defib::journal::{Journal, JournalError, JournalReader, UnreadableRows, restore};
 use defib::observe::klog;
 use defib::promtext::MetricsScanner;
 use defib::report::line;
@@ -148,7 +148,7 @@ fn a_recording(bytes: &[u8]) {
         sealed.push(b'\n');
     }
     for bytes in [bytes, &sealed] {
-        match Recording::from(BufReader::new(bytes), Path::new("r.recording")) {
+        match Recording::from_reader(BufReader::new(bytes), Path::new("r.recording")) {
             Err(error) => {
                 printable(&error.to_string());
                 within_lines(&error, bytes);
@@ -173,11 +173,11 @@ fn within_lines(error: &RecordingError, bytes: &[u8]) {
             assert!((1..=lines).contains(line), "{lines} lines: {error}");
             assert!(error.to_string().starts_with(&format!("r.recording:{line}: ")), "{error}");
         }
-        RecordingError::Foreign { why, .. } => {
+        RecordingError::NotARecording { reason: why, .. } => {
             let (whole, first) = (["it is empty", "its first line has no end"], why.starts_with("line 1: "));
             assert!(first || whole.contains(&why.as_str()) || why.ends_with(" bytes and no line"), "{error}");
         }
-        RecordingError::Newer { .. } | RecordingError::TooLong(_) => {}
+        RecordingError::NewerFormat { .. } | RecordingError::TooLong(_) => {}
         RecordingError::Unreadable(..) => panic!("bytes can be read: {error}"),
     }
 }
@@ -202,9 +202,9 @@ fn a_file_of_a_journal(bytes: &[u8]) {
     std::fs::write(&file, bytes).unwrap();
     read_journal(folder.path());
     assert_eq!(std::fs::read(&file).unwrap(), bytes, "reading changed it");
-    match Journal::open_model(folder.path(), NOW) {
-        Ok(opened) => drop(restore::saved(&opened, None)),
-        Err(JournalError::Corrupt { .. } | JournalError::Newer { .. }) => {
+    match Journal::open_simulated(folder.path(), NOW) {
+        Ok(opened) => drop(restore::load_saved_state(&opened, None)),
+        Err(JournalError::Corrupt { .. } | JournalError::NewerFormat { .. }) => {
             assert_eq!(std::fs::read(&file).unwrap(), bytes, "what was refused was changed");
         }
         Err(_) => {}
@@ -215,7 +215,7 @@ fn a_file_of_a_journal(bytes: &[u8]) {
 fn sound_journal() -> &'static [u8] {
     static SOUND: LazyLock<Vec<u8>> = LazyLock::new(|| {
         let folder = tempfile::tempdir().unwrap();
-        drop(Journal::open_model(folder.path(), NOW).unwrap());
+        drop(Journal::open_simulated(folder.path(), NOW).unwrap());
         let connection = Connection::open(folder.path().join("journal.sqlite")).unwrap();
         write_row(&connection, "incident", 0, r#"{"incident":"I-1","run":"R-1"}"#);
         drop(connection);
@@ -236,24 +236,24 @@ fn write_row(connection: &Connection, kind: &str, number: i64, body: &str) {
 }
 
 fn read_journal(folder: &Path) {
-    if let Ok(reader) = Reader::open(folder) {
+    if let Ok(reader) = JournalReader::open(folder) {
         let _ = reader.is_model();
         if let Ok(records) = reader.recent_records(100, None, &[]) {
-            bad_rows_are_named(&records.bad);
+            bad_rows_are_named(&records.unreadable);
             for row in &records.rows {
                 let _ = line::of(&row.body);
             }
         }
         if let Ok(intents) = reader.intents(100) {
-            bad_rows_are_named(&intents.bad);
+            bad_rows_are_named(&intents.unreadable);
         }
     }
 }
 
 /// Every row that was not understood, up to five.
-fn bad_rows_are_named(bad: &Bad) {
+fn bad_rows_are_named(bad: &UnreadableRows) {
     assert_eq!(bad.newest.len() as u64, bad.count.min(5));
-    assert_eq!(bad.words("record", "seq").is_some(), bad.count > 0);
+    assert_eq!(bad.describe("record", "seq").is_some(), bad.count > 0);
 }
 
 /// A journal that is whole, and whose rows say anything: `kind`, a blank, and a body, one a line. The body stands in a
@@ -273,8 +273,8 @@ fn rows_of_a_journal(bytes: &[u8]) {
         connection.execute_batch("COMMIT").unwrap();
     }
     read_journal(folder.path());
-    let opened = Journal::open_model(folder.path(), UnixMs(NOW.0 + 100_000)).unwrap();
-    let _ = restore::saved(&opened, None);
+    let opened = Journal::open_simulated(folder.path(), UnixMs(NOW.0 + 100_000)).unwrap();
+    let _ = restore::load_saved_state(&opened, None);
 }
 
 /// The same samples, however the bytes are cut.

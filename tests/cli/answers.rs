@@ -54,7 +54,7 @@ fn a_socket_that_could_not_be_made_is_made_later() {
     std::fs::create_dir(&socket).unwrap();
     let child = stage.command(&["run"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let daemon = Daemon(child);
-    await_that("the daemon holds the journal", || defib::journal::holder(&stage.journal()).is_some());
+    await_that("the daemon holds the journal", || defib::journal::writer_pid(&stage.journal()).is_some());
     std::fs::remove_dir(&socket).unwrap();
     await_that("commands reach it", || stage.run(&["status"]).1.contains("defib runs"));
     assert_eq!(daemon.end().1, 0);

@@ -221,7 +221,7 @@ fn the_minutes_of_an_outage_add_up_over_restarts() {
         // A command is a turn of the loop, up to which the time counts.
         assert_eq!(stage.run(&["pause", "--reason", "racks"]).0, 0);
         assert_eq!(daemon.end().1, 0);
-        let days = defib::journal::Reader::open(&stage.journal()).unwrap().days("prod", 0).unwrap();
+        let days = defib::journal::JournalReader::open(&stage.journal()).unwrap().days("prod", 0).unwrap();
         let outage: f64 = days.iter().map(|day| day.outage_minutes).sum();
         assert!(outage > before && days.iter().all(|day| day.outage_minutes <= day.watched_minutes), "{days:?}");
         before = outage;

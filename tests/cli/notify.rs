@@ -24,7 +24,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use defib::config::{ReceiverConfig, ReceiverKind};
-use defib::journal::{Body, Delivered, Event, Journal, NewRecord, Notice, Reader, WriteBatch};
+use defib::journal::{
+    DeliveredBody, Journal, JournalReader, NewRecord, NoticeBody, NoticeEvent, RecordBody, WriteBatch,
+};
 use defib_engine::time::UnixMs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -222,7 +224,7 @@ fn a_receiver_that_hangs_delays_nobody_and_its_address_is_in_no_log() {
     let stage = stage(&inbox, &[("webhook", HANGS), ("ntfy", "/topic")]);
     let mut daemon = stage.daemon();
     await_that("the phone rings", || !inbox.of("/topic").is_empty());
-    let written = Reader::open(&stage.journal()).unwrap().recent_records(1, None, &["notice"]).unwrap();
+    let written = JournalReader::open(&stage.journal()).unwrap().recent_records(1, None, &["notice"]).unwrap();
     let took = inbox.of("/topic")[0].at_ms - written.rows[0].at_ms;
     assert!((0..=1_000).contains(&took), "{took} ms from the journal's row to the phone");
     await_that("who hangs is asked again", || inbox.of(HANGS).len() > 1);
@@ -269,10 +271,10 @@ fn every_message_arrives_through_every_kill_in_order() {
     let count = i64::try_from(kills * 10).unwrap().min(1_000);
     let notice = |number: i64| {
         let (cluster, at_ms) = ("prod".to_owned(), began.0 - count + number);
-        let notice = Notice { key: key(number), cluster: cluster.clone(), at_ms, ..Notice::default() };
-        NewRecord { at_ms, cluster, body: Body::Notice(notice) }
+        let notice = NoticeBody { key: key(number), cluster: cluster.clone(), at_ms, ..NoticeBody::default() };
+        NewRecord { at_ms, cluster, body: RecordBody::Notice(notice) }
     };
-    let known = Body::Delivered(Delivered { to: "webhook".to_owned(), key: String::new() });
+    let known = RecordBody::Delivered(DeliveredBody { receiver: "webhook".to_owned(), key: String::new() });
     let known = NewRecord { at_ms: began.0 - count, cluster: String::new(), body: known };
     let records = [known].into_iter().chain((0..count).map(notice)).collect();
     let journal = Journal::open(&stage.journal(), began).unwrap().journal;
@@ -322,7 +324,7 @@ fn a_message_arrives_through_every_kill_and_always_with_the_same_key() {
         let daemon = victim(&stage);
         if number == 0 {
             // Written down, and perhaps not sent yet.
-            let written = || Reader::open(&stage.journal())?.recent_records(1, None, &["notice"]);
+            let written = || JournalReader::open(&stage.journal())?.recent_records(1, None, &["notice"]);
             let began = Instant::now();
             while !written().is_ok_and(|page| !page.rows.is_empty()) {
                 assert!(began.elapsed() < Duration::from_secs(60), "no outage is told");
@@ -394,16 +396,16 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
     let to = ReceiverConfig { name: "team".to_owned(), kind, url_file: Some(url), ..ReceiverConfig::default() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let began = now();
-    let tell = |event: Event, state: &str| {
-        let notice = Notice {
+    let tell = |event: NoticeEvent, state: &str| {
+        let notice = NoticeBody {
             event,
             cluster: "prod".to_owned(),
             thread: "I-1".to_owned(),
             since_ms: began.0,
             state: state.to_owned(),
             title: format!("prod: {state}"),
-            critical: event != Event::Degraded,
-            ..Notice::default()
+            critical: event != NoticeEvent::Degraded,
+            ..NoticeBody::default()
         };
         runtime.block_on(defib::notify::tell(&to, &notice, now())).unwrap();
     };
@@ -417,12 +419,12 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
         };
         inbox.of("/told").into_iter().flat_map(alerts).any(|alert| alert == wanted)
     };
-    tell(Event::Degraded, "degraded");
+    tell(NoticeEvent::Degraded, "degraded");
     await_that("the warning fires", || told("warning firing"));
     assert!(!told("critical firing"));
-    tell(Event::Outage, "outage");
+    tell(NoticeEvent::Outage, "outage");
     await_that("it is more severe", || told("warning resolved") && told("critical firing"));
-    tell(Event::Recovered, "well");
+    tell(NoticeEvent::Recovered, "well");
     let over = |sent: &Sent| serde_json::from_str::<Value>(&sent.body).unwrap()["status"] == "resolved";
     await_that("it is over", || inbox.of("/told").last().is_some_and(over));
 }

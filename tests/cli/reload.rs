@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use defib::journal::{IntentRow, Journal, Outcome, WriteBatch};
+use defib::journal::{IntentOutcome, IntentRow, Journal, WriteBatch};
 use defib_engine::time::UnixMs;
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -27,7 +27,7 @@ fn stage() -> Stage {
     let now = defib::clock::Clock::start().now().wall;
     let words = ["prod/R-1/2", "R-1", "prod", "restart-kubelet", "restart-service kubelet", "cp1", "service"];
     let [step, run, cluster, playbook, action, node, class] = words.map(str::to_owned);
-    let outcome = Some(Outcome::Done);
+    let outcome = Some(IntentOutcome::Done);
     let at = now.0 - 60_000;
     let spent = IntentRow {
         step,
@@ -171,6 +171,6 @@ fn a_daemon_ends_with_its_terminal() {
     let terminal = Daemon(terminal.spawn().unwrap());
     await_that("it runs", || stage.run(&["status"]).1.contains("defib runs"));
     terminal.signal(Signal::SIGKILL);
-    await_that("it has ended", || defib::journal::holder(&stage.journal()).is_none());
+    await_that("it has ended", || defib::journal::writer_pid(&stage.journal()).is_none());
     assert_eq!(history(&stage, "ended by SIGHUP"), 1);
 }

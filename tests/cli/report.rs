@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
-use defib::journal::{Body, Journal, NewRecord, WriteBatch};
+use defib::journal::{Journal, NewRecord, RecordBody, WriteBatch};
 use defib_engine::time::UnixMs;
 use serde_json::{Value, json};
 
@@ -126,9 +126,13 @@ fn written(folder: &Path, clusters: &[&str]) {
     let record = |(at, cluster): (usize, &&str)| NewRecord {
         at_ms: 1_000 * i64::try_from(at).unwrap(),
         cluster: (*cluster).to_owned(),
-        body: Body::read("incident", &body),
+        body: RecordBody::from_columns("incident", &body),
     };
-    let start = NewRecord { at_ms: 0, cluster: String::new(), body: Body::read("start", &json!({"mode": "act"})) };
+    let start = NewRecord {
+        at_ms: 0,
+        cluster: String::new(),
+        body: RecordBody::from_columns("start", &json!({"mode": "act"})),
+    };
     let records = [start].into_iter().chain(clusters.iter().enumerate().map(record)).collect();
     let (sender, answer) = mpsc::channel();
     journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| sender.send(result).unwrap());

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use defib::journal::body::{Body, Text};
-use defib::journal::{Journal, Outcome as Row, Reader, WriteBatch, records};
+use defib::journal::body::{RecordBody, TextBody};
+use defib::journal::{IntentOutcome as Row, Journal, JournalReader, WriteBatch, records};
 use defib_engine::time::UnixMs;
 
 use super::{BASE_MS, FIRST_S, KILLED, SECOND_S, calls, outcomes, run_child, run_paused_child};
@@ -47,8 +47,8 @@ fn killed_at_every_batch_it_repeats_nothing_and_refills_nothing() {
 
 /// What holds at every moment: the journal can be read; every call was reserved before, once; two an hour at most.
 fn check(folder: &Path, crash: &str) {
-    let intents = Reader::open(&folder.join("journal")).unwrap().intents(100).unwrap();
-    assert_eq!(intents.bad.count, 0, "{crash}");
+    let intents = JournalReader::open(&folder.join("journal")).unwrap().intents(100).unwrap();
+    assert_eq!(intents.unreadable.count, 0, "{crash}");
     assert!(intents.rows.len() <= 2, "{crash}: {} reservations within an hour", intents.rows.len());
     let reserved: BTreeSet<String> = intents.rows.iter().map(|intent| intent.step.clone()).collect();
     let called = std::fs::read_to_string(folder.join("calls")).unwrap_or_default();
@@ -86,7 +86,8 @@ fn a_log_that_ends_anywhere_opens_with_what_was_whole() {
     assert_eq!(run_child(room.path(), "started", 0, FIRST_S), KILLED);
     let opened = Journal::open(&folder, UnixMs(BASE_MS)).unwrap();
     for number in 0..20 {
-        let record = records::life(Body::Ending(Text { text: number.to_string() }), UnixMs(BASE_MS));
+        let record =
+            records::process_record(RecordBody::ShuttingDown(TextBody { text: number.to_string() }), UnixMs(BASE_MS));
         super::kills::append(&opened.journal, WriteBatch { records: vec![record], ..WriteBatch::default() });
     }
     // As a power cut would leave it: the writer lives.
@@ -110,7 +111,7 @@ fn a_log_that_ends_anywhere_opens_with_what_was_whole() {
             let steps: Vec<_> = opened.memory.intents.iter().map(|intent| intent.outcome).collect();
             assert_eq!(steps, [Some(Row::Unknown)], "frame {frame}");
             drop(opened);
-            let told = Reader::open(&copy).unwrap().recent_records(100, None, &["ending"]).unwrap().rows.len();
+            let told = JournalReader::open(&copy).unwrap().recent_records(100, None, &["ending"]).unwrap().rows.len();
             assert!(told >= seen, "frame {frame}: {told} after {seen}");
             seen = told;
         }

@@ -35,9 +35,9 @@ fn as_writer() {
     let answered_in = folder.join("answered");
     let opened = Journal::open(&folder.join("journal"), UnixMs(BASE_MS)).unwrap();
     let memory = &opened.memory;
-    assert_eq!((memory.bad_intents.count, memory.bad_records.count), (0, 0), "no row is damaged");
+    assert_eq!((memory.damaged_intents.count, memory.damaged_records.count), (0, 0), "no row is damaged");
     assert!(memory.interrupted.len() <= 1, "it waits for each answer");
-    let saved = restore::saved(&opened, Some(&now()));
+    let saved = restore::load_saved_state(&opened, Some(&now()));
     let spent: BTreeSet<&str> = saved.reservations.iter().map(|one| one.run.as_str()).collect();
     let answered = std::fs::read_to_string(&answered_in).unwrap_or_default();
     let mut paused = 0;
@@ -72,8 +72,8 @@ fn as_writer() {
             operator: "kim".to_owned(),
             command: RecordedCommand::Pause { reason, until, all_clusters: false },
         };
-        let pause: NewRecord = records::row(&pause, "prod", UnixMs(BASE_MS), Some(&now()));
-        let ended = records::ended(
+        let pause: NewRecord = records::to_row(&pause, "prod", UnixMs(BASE_MS), Some(&now()));
+        let ended = records::outcome_row(
             &defib_engine::record::StepId(format!("prod/{run}/1")),
             &defib_engine::record::StepOutcome::Done("restarted".to_owned()),
             UnixMs(BASE_MS),

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use defib::journal::{Reader, RecordRow};
+use defib::journal::{JournalReader, RecordRow};
 use defib_lab::{Lab, Node};
 
 /// The program under test.
@@ -106,13 +106,13 @@ pub(crate) struct Daemon {
 impl Daemon {
     /// The newest records of a kind, newest first; empty while there is no journal.
     pub(crate) fn records(&self, kind: &str) -> Vec<RecordRow> {
-        let read = || Reader::open(&self.journal)?.recent_records(1000, None, &[kind]);
+        let read = || JournalReader::open(&self.journal)?.recent_records(1000, None, &[kind]);
         read().map(|page| page.rows).unwrap_or_default()
     }
 
     /// How many intents the journal holds.
     pub(crate) fn intents(&self) -> usize {
-        Reader::open(&self.journal).unwrap().intents(1000).unwrap().rows.len()
+        JournalReader::open(&self.journal).unwrap().intents(1000).unwrap().rows.len()
     }
 
     /// A finding opened or closed (`raised`, `cleared`) at least once.

@@ -20,7 +20,7 @@ impl Stage {
             at_ms: row.at_ms,
             cluster: row.cluster.clone(),
             body: row.body.clone(),
-            ..RecordRow::read(0, 0, "", "", Default::default())
+            ..RecordRow::from_columns(0, 0, "", "", Default::default())
         };
         let rows: Vec<RecordRow> = (1..).zip(&self.rows).map(as_stored).collect();
         let lines = defib::cli::status_screen(vec![state], Vec::new(), &Past::of(&rows), "defib");

@@ -473,7 +473,7 @@ impl Stage {
     fn write(&mut self, batch: &JournalBatch) {
         let number = |id: &str| id.split('-').nth(1).and_then(|number| number.parse().ok()).unwrap_or(0);
         for record in &batch.records {
-            let row = records::row(record, &batch.cluster, batch.timestamp, None);
+            let row = records::to_row(record, &batch.cluster, batch.timestamp, None);
             restore::apply_record(&mut self.journal, &row, None);
             self.rows.push(row);
             match record {
@@ -492,7 +492,7 @@ impl Stage {
         for intent in &batch.intents {
             self.intents.insert(intent.step.clone(), intent.clone());
             self.reserved_at.push(self.now);
-            self.journal.reservations.push(restore::reserved(intent, None));
+            self.journal.reservations.push(restore::to_reservation(intent, None));
         }
         restore::apply_outcomes(&mut self.journal, batch);
         for (step, _) in &batch.outcomes {

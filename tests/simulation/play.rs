@@ -21,7 +21,7 @@ use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 
 use defib::driver::{Driver, Ports};
-use defib::journal::recording::{Keeper, Recorder};
+use defib::journal::recording::{FlightRecorder, RecordingWriter};
 use defib::journal::restore;
 use defib_model::Model;
 use defib_model::lottery::Lottery;
@@ -98,22 +98,22 @@ struct Desk {
     steps: Vec<StepPermit>,
     route: Option<ApiRoute>,
     replies: Vec<(u64, CommandReply)>,
-    recorder: Option<Recorder>,
+    recorder: Option<FlightRecorder>,
 }
 
 impl Ports for Desk {
     fn takes(&mut self, event: &EngineEvent) {
-        self.recorder.iter_mut().for_each(|recorder| recorder.takes(event));
+        self.recorder.iter_mut().for_each(|recorder| recorder.record_event(event));
     }
 
     fn turns<'a>(&mut self, now: ClockReading, due: impl Iterator<Item = &'a ClusterId>) {
         if let Some(recorder) = &mut self.recorder {
-            recorder.turns(now, due);
+            recorder.record_turn(now, due);
         }
     }
 
     fn write(&mut self, batch: JournalBatch) {
-        self.recorder.iter_mut().for_each(|recorder| recorder.wrote(&batch));
+        self.recorder.iter_mut().for_each(|recorder| recorder.record_batch(&batch));
         self.batches.push(batch);
     }
 
@@ -252,8 +252,8 @@ impl Play {
             return;
         }
         let saved = saved(&self.paper, self.now);
-        let recorder = self.recordings.as_ref().and_then(|folder| Keeper::start(folder).ok());
-        let recorder = recorder.map(|keeper| Recorder::new(&self.settings, &saved, self.now(), true, keeper));
+        let recorder = self.recordings.as_ref().and_then(|folder| RecordingWriter::start(folder).ok());
+        let recorder = recorder.map(|keeper| FlightRecorder::new(&self.settings, &saved, self.now(), true, keeper));
         let desk = Desk { recorder, ..Desk::default() };
         let driver = Driver::new(&self.settings, &saved, self.now(), desk);
         self.driver = Some(driver);

@@ -11,7 +11,7 @@ use defib_engine::action::ActionClass;
 use tokio::time::Instant;
 
 use super::{Talk, Typed, asks, plan};
-use crate::api::{Named, Offer, Pause, State, Until};
+use crate::api::{Named, Offer, PauseEntry, State, Until};
 use crate::report::titled;
 
 /// How long a yes lasts.
@@ -43,7 +43,7 @@ pub(super) struct Consent {
     left: Vec<Offer>,
     printed: Moment,
     process: String,
-    pauses: Vec<Pause>,
+    pauses: Vec<PauseEntry>,
     findings: BTreeSet<Named>,
     /// The findings that were a root, on whichever node.
     causes: BTreeSet<String>,
@@ -114,7 +114,7 @@ impl Consent {
         };
         let cause = state.incidents.iter().map(|one| &one.root).find(is_new);
         (state.harm.as_ref().map(|harm| Over::Harm(harm.text.clone())))
-            .or_else(|| pause.map(|pause| Over::Pause(pause.by.clone(), pause.reason.clone())))
+            .or_else(|| pause.map(|pause| Over::Pause(pause.requested_by.clone(), pause.reason.clone())))
             .or_else(|| (state.process != self.process).then_some(Over::Restarted))
             .or_else(|| cause.cloned().map(Over::NewCause))
             .or_else(|| (self.printed.ago(state) > LASTS).then_some(Over::Expired))

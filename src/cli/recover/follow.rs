@@ -12,7 +12,7 @@ use super::{End, LOOK_EVERY, Talk};
 use crate::api::{Offer, Record};
 use crate::cli::call::CallError;
 use crate::cli::{Exit, Output, sentence};
-use crate::journal::{Body, Outcome, Reader};
+use crate::journal::{IntentOutcome, JournalReader, RecordBody};
 use crate::report::line;
 use crate::wall_clock;
 
@@ -53,7 +53,7 @@ impl Talk<'_> {
                 after = record.revision;
                 if let Some(end) = self.heard(run, record) {
                     let helped = |ended| matches!(ended, Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered));
-                    return (end, matches!(&record.body, Body::Run(run) if helped(run.end())));
+                    return (end, matches!(&record.body, RecordBody::Run(run) if helped(run.outcome())));
                 }
             }
             match state.run.filter(|under_way| under_way.run == run) {
@@ -86,9 +86,9 @@ impl Talk<'_> {
         if let Some(line) = line::of(&record.body) {
             self.tell(&format!("{} {line}", wall_clock::format_time(record.at_ms)));
         }
-        let Body::Run(ended) = &record.body else { return None };
+        let RecordBody::Run(ended) = &record.body else { return None };
         let text = format!("{run}: {}", ended.text);
-        Some(match ended.end() {
+        Some(match ended.outcome() {
             Some(RunOutcome::InstructionsIssued) => End::new(Exit::Well, "told", text),
             Some(RunOutcome::Recovered) => End::new(Exit::Well, "recovered", text),
             Some(RunOutcome::PartiallyRecovered) => {
@@ -120,7 +120,7 @@ impl Talk<'_> {
 /// What the journal says about a run after its daemon has ended.
 fn remembered(journal: &Path, cluster: &str, run: &str) -> End {
     let cannot_tell = |text: String| End::new(Exit::CannotTell, "cannot-tell", text);
-    let intents = match Reader::open(journal).and_then(|reader| reader.intents(INTENTS_MAX)) {
+    let intents = match JournalReader::open(journal).and_then(|reader| reader.intents(INTENTS_MAX)) {
         Ok(intents) => intents.rows,
         Err(error) => return cannot_tell(format!("defib started again, and what became of {run} is unknown: {error}")),
     };
@@ -131,13 +131,13 @@ fn remembered(journal: &Path, cluster: &str, run: &str) -> End {
     };
     let (action, node) = (&intent.action, &intent.node);
     cannot_tell(match intent.outcome {
-        Some(Outcome::Done) => {
+        Some(IntentOutcome::Done) => {
             format!("defib started again: {run} did {action} on {node}; whether it helped, `defib status` tells")
         }
-        Some(Outcome::Failed | Outcome::Refused | Outcome::Withdrawn) => {
+        Some(IntentOutcome::Failed | IntentOutcome::Refused | IntentOutcome::Withdrawn) => {
             format!("defib started again: {action} on {node} of {run} was not done; `defib history` tells")
         }
-        Some(Outcome::Unknown) | None => {
+        Some(IntentOutcome::Unknown) | None => {
             format!(
                 "defib started again while {run} was under way: whether {action} on {node} was done is unknown, and counts as done"
             )
@@ -155,7 +155,7 @@ mod tests {
     use defib_engine::time::UnixMs;
 
     use super::*;
-    use crate::journal::{Ended, IntentRow, Journal, WriteBatch};
+    use crate::journal::{IntentRow, Journal, OutcomeRow, WriteBatch};
 
     fn write(journal: &Journal, batch: WriteBatch) {
         let (done, written) = std::sync::mpsc::channel();
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn what_became_of_a_run_is_never_undone_by_a_restart() {
         let folder = tempfile::tempdir().unwrap();
-        let journal = Journal::open_model(folder.path(), UnixMs(1)).unwrap().journal;
+        let journal = Journal::open_simulated(folder.path(), UnixMs(1)).unwrap().journal;
         let intent = IntentRow {
             step: "prod/R-7/2".to_owned(),
             run: "R-7".to_owned(),
@@ -185,8 +185,8 @@ mod tests {
         assert!(text.contains("whether restart-service kubelet on cp1 was done is unknown"), "{text}");
         let (exit, result, text) = told("R-8");
         assert_eq!((exit, result), (Exit::Held, "held"), "{text}");
-        let (outcome, detail) = (Outcome::Done, String::new());
-        let ended = Ended { step: "prod/R-7/2".to_owned(), outcome, detail, ended_at_ms: 2 };
+        let (outcome, detail) = (IntentOutcome::Done, String::new());
+        let ended = OutcomeRow { step: "prod/R-7/2".to_owned(), outcome, detail, ended_at_ms: 2 };
         write(&journal, WriteBatch { outcomes: vec![ended], ..WriteBatch::default() });
         let (exit, _, text) = told("R-7");
         assert_eq!(exit, Exit::CannotTell);

@@ -30,7 +30,7 @@ pub(crate) fn notices(state: &State) -> Vec<String> {
     for pause in &state.pauses {
         let until = pause.until_ms.map_or_else(|| "its file is gone".to_owned(), wall_clock::format_date_time);
         let way_out = if pause.kind == "command" { ". `defib resume` ends it" } else { "" };
-        lines.push(format!("  PAUSED  by {} until {until}: {}{way_out}", pause.by, pause.reason));
+        lines.push(format!("  PAUSED  by {} until {until}: {}{way_out}", pause.requested_by, pause.reason));
     }
     if let Some(one) = &state.proposal {
         let until = wall_clock::format_date_time(one.until_ms);

@@ -11,8 +11,8 @@ use serde::Serialize;
 use super::Exit;
 use crate::api::{Headline, Level};
 use crate::daemon::rehearsal::{End, Played, since_first_cue};
-use crate::journal::body::{Acted, Change, Incident};
-use crate::journal::{Body, NewRecord};
+use crate::journal::body::{ConditionChange, IncidentBody, OutcomeBody};
+use crate::journal::{NewRecord, RecordBody};
 use crate::report::{COLUMNS, is_behind, titled, typed, wrap};
 use defib_model::story::Story;
 
@@ -175,7 +175,7 @@ impl Verdict {
 
     fn take(&mut self, record: &NewRecord, after_ms: u64) {
         match &record.body {
-            Body::Finding(finding) if finding.change == Change::Raised => {
+            RecordBody::Finding(finding) if finding.change == ConditionChange::Raised => {
                 let name = &finding.finding;
                 self.found_ms.get_or_insert(after_ms);
                 let nodes = self.nodes.entry(name.clone()).or_default();
@@ -189,7 +189,7 @@ impl Verdict {
                     self.seen.push(name.clone());
                 }
             }
-            Body::Incident(Incident { root: Some(finding), root_scope: Some(scope), .. }) => {
+            RecordBody::Incident(IncidentBody { root: Some(finding), root_scope: Some(scope), .. }) => {
                 match self.roots.iter_mut().find(|root| root.finding == *finding) {
                     Some(root) if root.scopes.contains(scope) => {}
                     Some(root) => root.scopes.push(scope.clone()),
@@ -198,21 +198,21 @@ impl Verdict {
                     }
                 }
             }
-            Body::Hold(hold) if hold.change == Change::Raised => {
+            RecordBody::Blocker(hold) if hold.change == ConditionChange::Raised => {
                 *self.holds.entry(hold.check.clone()).or_default() += 1;
             }
-            Body::Decision(one) => {
+            RecordBody::Decision(one) => {
                 let playbook = format!("{} on {}", one.playbook, one.node);
                 self.unproven.extend(one.unproven.then(|| playbook.clone()));
                 self.playbooks.insert(one.run.clone(), playbook);
             }
-            Body::Announced(_) => self.announced = true,
-            Body::Outcome(acted) if !acted.is_evidence() => {
-                let Acted { run, action, outcome, .. } = acted;
+            RecordBody::Announced(_) => self.announced = true,
+            RecordBody::Outcome(acted) if !acted.is_evidence() => {
+                let OutcomeBody { run, action, outcome, .. } = acted;
                 let playbook = self.playbooks.get(run).unwrap_or(action).clone();
                 self.actions.push(Action { playbook, action: action.clone(), outcome: outcome.clone(), after_ms });
             }
-            Body::Route(route) if route.direct => {
+            RecordBody::Route(route) if route.direct => {
                 self.led_past_ms.get_or_insert(after_ms);
                 self.led_past += 1;
             }
@@ -353,12 +353,12 @@ impl Verdict {
 fn open(records: &[NewRecord]) -> BTreeSet<String> {
     let mut open = BTreeSet::new();
     for record in records {
-        let Body::Finding(one) = &record.body else { continue };
+        let RecordBody::Finding(one) = &record.body else { continue };
         let name = if one.scope == "cluster" { one.finding.clone() } else { format!("{} {}", one.finding, one.scope) };
         match one.change {
-            Change::Raised => drop(open.insert(name)),
-            Change::Cleared => drop(open.remove(&name)),
-            Change::Other(_) => {}
+            ConditionChange::Raised => drop(open.insert(name)),
+            ConditionChange::Cleared => drop(open.remove(&name)),
+            ConditionChange::Other(_) => {}
         }
     }
     open
@@ -399,7 +399,10 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn record(after_s: u32, kind: &str, body: Value) -> NewRecord {
-        records::life(Body::read(kind, &body), BEGINS.after(crate::daemon::rehearsal::QUIET + SECOND * after_s))
+        records::process_record(
+            RecordBody::from_columns(kind, &body),
+            BEGINS.after(crate::daemon::rehearsal::QUIET + SECOND * after_s),
+        )
     }
 
     fn played(end: End, service: &[(u32, bool)], records: Vec<NewRecord>) -> Played {

@@ -132,7 +132,7 @@ fn unanswered(error: &CallError, config: &Config) -> String {
         CallError::Absent(_) if super::is_model(config) => {
             "The rehearsal is over. `defib history` shows it.".to_owned()
         }
-        CallError::Absent(_) if crate::journal::holder(&config.journal_dir).is_none() => {
+        CallError::Absent(_) if crate::journal::writer_pid(&config.journal_dir).is_none() => {
             "defib does not run, so nothing is watched. Start it: `defib run`. Or look once: `defib check`.".to_owned()
         }
         error => format!("No answer: {error}. To look without the daemon: `defib check`."),

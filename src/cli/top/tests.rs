@@ -51,7 +51,7 @@ fn outage(name: &str) -> State {
 }
 
 fn record(text: &str) -> Record {
-    let body = crate::journal::Body::read("route", &json!({"direct": true, "ready": [], "text": text}));
+    let body = crate::journal::RecordBody::from_columns("route", &json!({"direct": true, "ready": [], "text": text}));
     Record { revision: 1, at_ms: 40_000, cluster: "prod".to_owned(), version: 1, body }
 }
 

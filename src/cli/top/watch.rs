@@ -10,7 +10,7 @@ use defib_engine::time::HumanDuration;
 
 use super::draw::level_of;
 use crate::api::{Figures, Level, Record, State};
-use crate::journal::Body;
+use crate::journal::RecordBody;
 use crate::report::line::{self, Line};
 
 /// The samples of one figure of one node: more than a wide screen shows.
@@ -90,7 +90,7 @@ impl Watch {
         }
         // Blocks come by the dozen. The view of the findings shows those that apply now.
         let event = |record: &Record| {
-            let line = line::of(&record.body).filter(|_| !matches!(record.body, Body::Hold(_)))?;
+            let line = line::of(&record.body).filter(|_| !matches!(record.body, RecordBody::Blocker(_)))?;
             Some(Event { at_ms: record.at_ms, cluster: record.cluster.clone(), line })
         };
         self.events.extend(records.iter().filter_map(event));

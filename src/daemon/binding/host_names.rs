@@ -9,8 +9,8 @@ use defib_engine::observation::{MachineIdentity, Observation, ProbeData, ProbeOu
 
 use super::{Binding, machines};
 use crate::config::Config;
-use crate::journal::Reader;
-use crate::journal::heirs::{self, Machine};
+use crate::journal::JournalReader;
+use crate::journal::successors::{self, KnownMachine};
 
 impl Binding {
     /// If a machine says who it is, calls it by the name of its node.
@@ -18,7 +18,7 @@ impl Binding {
         let EngineEvent::Observed(observation) = event else { return };
         let Some(at) = call_by_name(&mut self.known, observation) else { return };
         self.unwritten = true;
-        if let Some(Machine { cluster, node, host_name: Some(host_name), .. }) = self.known.get(at)
+        if let Some(KnownMachine { cluster, node, host_name: Some(host_name), .. }) = self.known.get(at)
             && !(MachineIdentity { host_name: host_name.clone(), ..MachineIdentity::default() }).matches_node(node)
         {
             tracing::warn!("{cluster}: {node} has the host name {host_name:?}; defib acts on no other machine there");
@@ -27,7 +27,7 @@ impl Binding {
 
     /// The host name that a node's machine showed at first.
     pub(in crate::daemon) fn host_name(&self, cluster: &str, node: &str) -> Option<&str> {
-        let is_it = |one: &&Machine| one.watched && one.cluster == cluster && one.node == node;
+        let is_it = |one: &&KnownMachine| one.watched && one.cluster == cluster && one.node == node;
         self.known.iter().find(is_it)?.host_name.as_deref()
     }
 }
@@ -35,9 +35,9 @@ impl Binding {
 /// These answers as a daemon would give them to the engine, by the host names in its journal. The journal is only read.
 /// If it cannot be read, every host name counts as the first one.
 pub fn as_the_daemon_sees(config: &Config, seen: &[Observation]) -> Vec<Observation> {
-    let known = Reader::open(&config.journal_dir).and_then(|reader| reader.machines()).unwrap_or_default();
-    let watched: Vec<Machine> = config.clusters.iter().flat_map(machines).collect();
-    let (_, mut known) = heirs::follow(&known, &watched, 0);
+    let known = JournalReader::open(&config.journal_dir).and_then(|reader| reader.machines()).unwrap_or_default();
+    let watched: Vec<KnownMachine> = config.clusters.iter().flat_map(machines).collect();
+    let (_, mut known) = successors::find_successors(&known, &watched, 0);
     let mut seen = seen.to_vec();
     for one in &mut seen {
         call_by_name(&mut known, one);
@@ -47,7 +47,7 @@ pub fn as_the_daemon_sees(config: &Config, seen: &[Observation]) -> Vec<Observat
 
 /// Calls a machine that says who it is by the name of its node. Returns the index of that node if it has a new host
 /// name.
-fn call_by_name(known: &mut [Machine], observation: &mut Observation) -> Option<usize> {
+fn call_by_name(known: &mut [KnownMachine], observation: &mut Observation) -> Option<usize> {
     let Observation {
         target: ProbeTarget::Node(cluster, node),
         outcome: ProbeOutcome::Healthy(ProbeData::TalosIdentity(who)),
@@ -56,17 +56,17 @@ fn call_by_name(known: &mut [Machine], observation: &mut Observation) -> Option<
     else {
         return None;
     };
-    let is_there = |one: &Machine| one.watched && one.cluster == *cluster;
+    let is_there = |one: &KnownMachine| one.watched && one.cluster == *cluster;
     let learns = identify(known.iter_mut().filter(|one| is_there(one)).collect(), node, who);
     learns.then(|| known.iter().position(|one| is_there(one) && one.node == *node)).flatten()
 }
 
 /// Takes the answer at the address of one of these `nodes`. True if that node has a new host name.
-fn identify(mut nodes: Vec<&mut Machine>, node: &str, who: &mut MachineIdentity) -> bool {
+fn identify(mut nodes: Vec<&mut KnownMachine>, node: &str, who: &mut MachineIdentity) -> bool {
     if who.host_name.is_empty() || !who.has_matching_certificate() {
         return false;
     }
-    let showed = |one: &Machine| one.host_name.as_ref().is_some_and(|name| who.matches_node(name));
+    let showed = |one: &KnownMachine| one.host_name.as_ref().is_some_and(|name| who.matches_node(name));
     // The configuration comes first: an operator accepts another machine by giving the node its host name.
     let named = nodes.iter().position(|one| who.matches_node(&one.node));
     let known = named.or_else(|| nodes.iter().position(|one| showed(one)));
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(as_the_daemon_sees(&config, &answer("talos-000")), answer("cp1"), "a daemon would accept it");
         assert!(!config.journal_dir.exists());
 
-        let first = |one| Machine { host_name: Some("talos-7f1".to_owned()), ..one };
+        let first = |one| KnownMachine { host_name: Some("talos-7f1".to_owned()), ..one };
         let watched = Some((0, machines(&config.clusters[0]).map(first).collect()));
         let journal = Journal::open(&config.journal_dir, UnixMs(0)).unwrap().journal;
         journal.append(WriteBatch { watched, ..WriteBatch::default() }, drop);
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn the_first_host_name_is_demanded_from_then_on() {
-        let mut nodes = ["cp1", "cp2"].map(|node| Machine { node: node.to_owned(), ..Machine::default() });
+        let mut nodes = ["cp1", "cp2"].map(|node| KnownMachine { node: node.to_owned(), ..KnownMachine::default() });
         for (at, host_name, certificate, called, learns) in [
             ("cp1", "cp2", "", "cp2", false),
             ("cp1", "talos-7f1", "talos-000", "talos-7f1", false),

@@ -12,7 +12,7 @@ use defib_engine::time::ClockReading;
 use crate::daemon::Outside;
 use crate::daemon::ports::Live;
 use crate::driver::Driver;
-use crate::journal::heirs::{self, Machine};
+use crate::journal::successors::{self, KnownMachine};
 
 impl<O: Outside> Driver<Live<O>> {
     /// Takes note of an answer that says which machine a node is. `settings` are the current ones.
@@ -30,7 +30,8 @@ impl<O: Outside> Driver<Live<O>> {
         let Some(uuid) = uuid(seen, node) else { return };
         let is_busy = self.status(cluster).is_some_and(|status| status.run.is_some());
         let binding = &mut self.ports.binding;
-        let learns = |one: &Machine| one.watched && one.cluster == *cluster && one.node == *node && one.lacks(&uuid);
+        let learns =
+            |one: &KnownMachine| one.watched && one.cluster == *cluster && one.node == *node && one.is_new_uuid(&uuid);
         let Some(at) = binding.known.iter().position(learns) else { return };
         // The engine cannot take other limits during a run. Without this answer, defib does not act on the node.
         if is_busy && binding.known.iter().any(|one| one.uuids.contains(&uuid)) {
@@ -39,7 +40,7 @@ impl<O: Outside> Driver<Live<O>> {
             return;
         }
         let last_run = binding.last_run();
-        let heirs = heirs::recognise(&mut binding.known, at, &uuid, last_run);
+        let heirs = successors::match_by_uuid(&mut binding.known, at, &uuid, last_run);
         if heirs.is_empty() {
             binding.unwritten = true;
             return;

@@ -6,11 +6,11 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::journal::heirs::Heirs;
+use crate::journal::successors::SuccessorsBody;
 use crate::logs::Folder;
 
 /// Moves the folders. A failure is logged, and deletes nothing.
-pub(in crate::daemon) fn move_folders(folder: &Folder, heirs: &Heirs) {
+pub(in crate::daemon) fn move_folders(folder: &Folder, heirs: &SuccessorsBody) {
     let cluster_folder = |parent: &str, cluster: &str| {
         let node = folder.node(cluster, "node");
         Some(folder.as_ref().join(parent).join(node.as_ref().parent()?.file_name()?))
@@ -54,7 +54,7 @@ fn merge(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::heirs::{Machine, follow};
+    use crate::journal::successors::{KnownMachine, find_successors};
 
     #[test]
     fn logs_follow_swapped_clusters_and_a_renamed_node() {
@@ -67,15 +67,15 @@ mod tests {
             fs::create_dir_all(path(from).parent().unwrap()).unwrap();
             fs::write(path(from), from).unwrap();
         }
-        let machine = |[cluster, node, address]: [&str; 3]| Machine {
+        let machine = |[cluster, node, address]: [&str; 3]| KnownMachine {
             cluster: cluster.to_owned(),
             node: node.to_owned(),
             address: Some(address.to_owned()),
             watched: true,
-            ..Machine::default()
+            ..KnownMachine::default()
         };
         let (before, after) = ([["a", "x", "1"], ["b", "y", "2"]], [["b", "z", "1"], ["a", "y", "2"]]);
-        move_folders(&folder, &follow(&before.map(machine), &after.map(machine), 0).0);
+        move_folders(&folder, &find_successors(&before.map(machine), &after.map(machine), 0).0);
         for (from, to) in moves {
             assert_eq!(fs::read_to_string(path(to)).unwrap(), from);
             assert!(!path(from).exists(), "{from}");

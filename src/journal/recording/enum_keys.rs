@@ -14,7 +14,7 @@ use defib_engine::regression::RegressionKind;
 use defib_engine::settings::{OperatingMode, VipProvider};
 use serde_json::Value;
 
-use super::shape::{Misshapen, Shape, field, tag, tagged, variants};
+use super::codec::{DecodeError, RecordingCodec, decode_field, encode_variant, split_variant, variants};
 
 variants! {
     ProbeTarget {

@@ -1,12 +1,12 @@
-//! The flight recorder: it saves the engine's input around an incident in a file. So the same engine can play the
-//! incident again with other playbooks or other limits.
+//! The flight recorder: saves the engine's input around an incident to a file, so that the same engine can replay the
+//! incident with other playbooks or limits.
 //!
-//! An incident starts a file if its cluster is not being recorded already. The file has the minutes before the
-//! incident, then everything until the cluster has been quiet for a while or a limit is reached. Each line stands by
-//! itself: a checksum, and one JSON object with a running number. If the process dies, the file ends early, and the
-//! reader reports that. It contains what the probes saw, with names and addresses, and the playbooks. It contains no
-//! credentials, because none ever enters the engine. Left out: playing it (`replay`), and what other clusters answered
-//! at the same time.
+//! An incident starts a file unless its cluster is already being recorded. The file contains the minutes before the
+//! incident, then everything until the cluster has been quiet for a while or a limit is reached. Each line is
+//! self-contained: a checksum, and one JSON object with a sequence number. If the process dies, the file ends early,
+//! and the reader reports that. A recording contains the probe results, with names and addresses, and the playbooks. It
+//! contains no credentials, because none ever enters the engine, and no concurrent results from other clusters.
+//! Playback is in `replay`.
 //!
 //! ```text
 //! 0123456789abcdef {"format":1,"program":"0.1.0","model":false,"cluster":"prod", …}  the header
@@ -15,13 +15,13 @@
 //! …                {"end":"quiet for 1m"}                                            why it ends
 //! ```
 
+mod codec;
+mod codecs;
 mod enum_keys;
-mod keep;
 mod read;
 mod recorder;
-mod shape;
-mod shapes;
 mod struct_keys;
+mod writer;
 
 #[cfg(test)]
 mod tests;
@@ -37,25 +37,25 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-use super::body::Body;
-use shape::{Misshapen, Shape, field, fields};
+use super::body::RecordBody;
+use codec::{DecodeError, RecordingCodec, decode_field, fields};
 
-pub use keep::Keeper;
 pub use read::Recording;
-pub use recorder::{Recorder, of_incident};
+pub use recorder::{FlightRecorder, find_recording};
+pub use writer::RecordingWriter;
 
-/// The format that this program writes, and the newest that it reads.
-pub const FORMAT: u64 = 1;
-/// The recordings' folder, beside the journal.
-pub const FOLDER: &str = "recordings";
+/// The format that this version writes, and the newest that it reads.
+pub const FORMAT_VERSION: u64 = 1;
+/// The recordings directory, beside the journal.
+pub const RECORDINGS_DIR: &str = "recordings";
 /// The extension of a recording's file name.
 pub const EXTENSION: &str = "recording";
 /// The key of a line's number.
-const NUMBER: &str = "~";
+const LINE_NUMBER_KEY: &str = "~";
 /// The longest line: a turn has up to 256 events, of a few kilobytes each.
-const LINE_MAX: usize = 8 * 1024 * 1024;
+const MAX_LINE_BYTES: usize = 8 * 1024 * 1024;
 /// The largest file: hours of a cluster with three nodes.
-const FILE_MAX: u64 = 64 * 1024 * 1024;
+const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Why a recording cannot be read.
 #[derive(Debug, Error)]
@@ -64,93 +64,79 @@ pub enum RecordingError {
     #[error("cannot read {}", .0.display())]
     Unreadable(PathBuf, #[source] std::io::Error),
     /// The file is not a recording.
-    #[error("{} is no recording of defib: {why}", file.display())]
-    Foreign {
-        /// The file.
-        file: PathBuf,
-        /// The reason.
-        why: String,
-    },
-    /// A newer program wrote it.
-    #[error("{} has format {format}; this defib reads {FORMAT}: take the one that wrote it", file.display())]
-    Newer {
-        /// The file.
-        file: PathBuf,
-        /// Its format.
-        format: u64,
-    },
+    #[error("{} is no recording of defib: {reason}", file.display())]
+    NotARecording { file: PathBuf, reason: String },
+    /// A newer version wrote the file.
+    #[error("{} has format {format}; this defib reads {FORMAT_VERSION}: take the one that wrote it", file.display())]
+    NewerFormat { file: PathBuf, format: u64 },
     /// A line is damaged.
-    #[error("{}:{line}: {why}", file.display())]
+    #[error("{}:{line}: {reason}", file.display())]
     Damaged {
-        /// The file.
         file: PathBuf,
         /// The line, from 1.
         line: usize,
-        /// The problem.
-        why: String,
+        reason: String,
     },
     /// It is longer than any recording that defib writes.
-    #[error("{} is longer than {} MiB, the longest that is written", .0.display(), FILE_MAX / 1024 / 1024)]
+    #[error("{} is longer than {} MiB, the longest that is written", .0.display(), MAX_FILE_BYTES / 1024 / 1024)]
     TooLong(PathBuf),
 }
 
 /// The beginning of a recording: everything that a fresh engine needs to start.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Header {
-    /// The program's version.
-    pub program: String,
-    /// The cluster was a model, played by `defib rehearse`.
+pub struct RecordingHeader {
+    /// defib's version.
+    pub version: String,
+    /// The cluster was simulated by `defib rehearse`.
     pub model: bool,
-    /// The cluster.
     pub cluster: String,
     /// The incident that started the recording.
     pub incident: String,
     /// When the incident opened.
-    pub opened: ClockReading,
+    pub opened_at: ClockReading,
     /// The time of the first turn.
-    pub begins: ClockReading,
-    /// The program started at that time, too, so nothing is missing before it.
+    pub begins_at: ClockReading,
+    /// The process started at that time too, so nothing is missing before it.
     pub from_start: bool,
     /// The mode: whether defib may act.
     pub mode: OperatingMode,
-    /// The cluster's settings.
-    pub settings: Cluster,
+    pub settings: RecordedSettings,
     /// The network check addresses.
-    pub canaries: Vec<String>,
+    pub network_checks: Vec<String>,
     /// The text of each playbook with its name, in order.
     pub playbooks: Vec<(String, String)>,
     /// The reservations, pauses and routes at the beginning.
-    pub saved: Memory,
+    pub saved: RecordedState,
 }
 
 /// The settings of the cluster, and the limits that all clusters share.
 #[derive(Clone, Debug, Default)]
-pub struct Cluster {
+pub struct RecordedSettings {
     /// The cluster's own settings.
-    pub own: ClusterSettings,
+    pub cluster: ClusterSettings,
     /// How often disruptive actions may run, for all clusters together.
     pub disruptive: DisruptionLimits,
 }
 
-/// [`SavedState`], with a comparison.
+/// A wrapper that makes [`SavedState`] comparable.
 #[derive(Clone, Debug, Default)]
-pub struct Memory(pub SavedState);
+pub struct RecordedState(pub SavedState);
 
-impl PartialEq for Cluster {
-    fn eq(&self, other: &Cluster) -> bool {
-        self.put() == other.put()
+impl PartialEq for RecordedSettings {
+    fn eq(&self, other: &RecordedSettings) -> bool {
+        self.encode() == other.encode()
     }
 }
 
-impl PartialEq for Memory {
-    fn eq(&self, other: &Memory) -> bool {
-        self.0.put() == other.0.put()
+impl PartialEq for RecordedState {
+    fn eq(&self, other: &RecordedState) -> bool {
+        self.0.encode() == other.0.encode()
     }
 }
 
 /// The engine's input in one turn.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Turn {
+pub struct RecordedTurn {
     /// The monotonic and the wall-clock time.
     pub now: ClockReading,
     /// The events, in order.
@@ -159,66 +145,60 @@ pub struct Turn {
 
 /// A batch that the engine wrote in the turn before.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Wrote {
+pub struct RecordedBatch {
     /// The monotonic and the wall-clock time.
     pub now: ClockReading,
-    /// The batch's number, which the journal's answer repeats.
+    /// The batch's number, which the journal's response repeats.
     pub batch: u64,
     /// Its records, as the journal stores them.
-    pub records: Vec<Told>,
+    pub records: Vec<RecordedRow>,
     /// Its intents.
-    pub steps: Vec<Intended>,
+    pub steps: Vec<RecordedIntent>,
 }
 
-/// One record as the journal stores it, with keys that this program does not know.
+/// One record as the journal stores it, including keys that this version does not know.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Told {
-    /// Its kind.
+pub struct RecordedRow {
     pub kind: String,
-    /// Its body.
     pub body: Value,
 }
 
-impl From<&Body> for Told {
-    fn from(body: &Body) -> Told {
-        let (kind, body) = body.columns().unwrap_or_default();
-        Told { kind, body }
+impl From<&RecordBody> for RecordedRow {
+    fn from(body: &RecordBody) -> RecordedRow {
+        let (kind, body) = body.to_columns().unwrap_or_default();
+        RecordedRow { kind, body }
     }
 }
 
 /// One step that was reserved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Intended {
-    /// Its id.
+pub struct RecordedIntent {
     pub step: String,
-    /// Its run.
     pub run: String,
-    /// The playbook.
     pub playbook: String,
-    /// The node.
     pub node: String,
-    /// The action in words.
+    /// A description of the action.
     pub action: String,
 }
 
 /// One line.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Line {
+pub enum RecordingLine {
     /// The first line.
-    Header(Box<Header>),
+    Header(Box<RecordingHeader>),
     /// The engine's input.
-    Turn(Turn),
+    Turn(RecordedTurn),
     /// The engine's output.
-    Wrote(Wrote),
+    Batch(RecordedBatch),
     /// The last line: why the recording ends.
     End(String),
 }
 
 fields! {
-    Turn { now: "now", events: "events" }
-    Wrote { now: "now", batch: "batch", records: "records", steps: "steps" }
-    Told { kind: "kind", body: "body" }
-    Intended {
+    RecordedTurn { now: "now", events: "events" }
+    RecordedBatch { now: "now", batch: "batch", records: "records", steps: "steps" }
+    RecordedRow { kind: "kind", body: "body" }
+    RecordedIntent {
         step: "step",
         run: "run",
         playbook: "playbook",
@@ -227,125 +207,126 @@ fields! {
     }
 }
 
-impl Shape for Value {
-    fn put(&self) -> Value {
+impl RecordingCodec for Value {
+    fn encode(&self) -> Value {
         self.clone()
     }
 
-    fn take(value: &Value) -> Result<Self, Misshapen> {
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
         Ok(value.clone())
     }
 }
 
 /// Both parts are one object, because older recordings had the limit among the cluster's settings.
-impl Shape for Cluster {
-    fn put(&self) -> Value {
-        let mut value = self.own.put();
+impl RecordingCodec for RecordedSettings {
+    fn encode(&self) -> Value {
+        let mut value = self.cluster.encode();
         if let Value::Object(map) = &mut value {
-            map.insert("disruptive".to_owned(), self.disruptive.put());
+            map.insert("disruptive".to_owned(), self.disruptive.encode());
         }
         value
     }
 
-    fn take(value: &Value) -> Result<Self, Misshapen> {
-        Ok(Cluster { own: Shape::take(value)?, disruptive: field(value, "disruptive")? })
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        Ok(RecordedSettings { cluster: RecordingCodec::decode(value)?, disruptive: decode_field(value, "disruptive")? })
     }
 }
 
-impl Shape for Memory {
-    fn put(&self) -> Value {
-        self.0.put()
+impl RecordingCodec for RecordedState {
+    fn encode(&self) -> Value {
+        self.0.encode()
     }
 
-    fn take(value: &Value) -> Result<Self, Misshapen> {
-        Shape::take(value).map(Memory)
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        RecordingCodec::decode(value).map(RecordedState)
     }
 }
 
 fields! {
-    Header {
-        program: "program",
+    RecordingHeader {
+        version: "program",
         model: "model",
         cluster: "cluster",
         incident: "incident",
-        opened: "opened",
-        begins: "begins",
+        opened_at: "opened",
+        begins_at: "begins",
         from_start: "from_start",
         mode: "mode",
         settings: "settings",
-        canaries: "canaries",
+        network_checks: "canaries",
         playbooks: "playbooks",
         saved: "saved",
     }
 }
 
-impl Line {
+impl RecordingLine {
     /// The line as it is in the file, with its line feed.
     #[must_use]
-    pub fn write(&self) -> Vec<u8> {
-        sealed(&self.put())
+    pub fn to_bytes(&self) -> Vec<u8> {
+        checksummed_line(&self.encode())
     }
 
-    fn put(&self) -> Value {
+    fn encode(&self) -> Value {
         match self {
-            Line::Header(header) => {
-                let mut value = header.put();
+            RecordingLine::Header(header) => {
+                let mut value = header.encode();
                 if let Value::Object(map) = &mut value {
-                    map.insert("format".to_owned(), FORMAT.put());
+                    map.insert("format".to_owned(), FORMAT_VERSION.encode());
                 }
                 value
             }
-            Line::Turn(turn) => one("turn", turn.put()),
-            Line::Wrote(wrote) => one("wrote", wrote.put()),
-            Line::End(why) => one("end", why.put()),
+            RecordingLine::Turn(turn) => tagged("turn", turn.encode()),
+            RecordingLine::Batch(batch) => tagged("wrote", batch.encode()),
+            RecordingLine::End(reason) => tagged("end", reason.encode()),
         }
     }
 
     /// Reads a line after the first, without its line feed.
-    fn read(line: &[u8]) -> Result<Line, String> {
-        let value = value(line)?;
+    fn parse(line: &[u8]) -> Result<RecordingLine, String> {
+        let value = parse_checked(line)?;
         let Value::Object(map) = &value else { return Err("not an object".to_owned()) };
         let line = match map.iter().next().map(|(name, body)| (name.as_str(), body)) {
-            Some(("turn", body)) => Turn::take(body).map(Line::Turn),
-            Some(("wrote", body)) => Wrote::take(body).map(Line::Wrote),
-            Some(("end", body)) => String::take(body).map(Line::End),
-            _ => Err(Misshapen::new("neither a turn, nor what was written, nor the end")),
+            Some(("turn", body)) => RecordedTurn::decode(body).map(RecordingLine::Turn),
+            Some(("wrote", body)) => RecordedBatch::decode(body).map(RecordingLine::Batch),
+            Some(("end", body)) => String::decode(body).map(RecordingLine::End),
+            _ => Err(DecodeError::new("neither a turn, nor what was written, nor the end")),
         };
         line.map_err(|error| error.to_string())
     }
 }
 
-/// A value as a line, with its checksum and its line feed. The buffer is exactly as long as the line, because thousands
-/// of lines stay in memory.
-fn sealed(value: &Value) -> Vec<u8> {
+/// Serialises a value as a line with its checksum and line feed. The buffer has no spare capacity, because thousands of
+/// lines stay in memory.
+fn checksummed_line(value: &Value) -> Vec<u8> {
     let text = value.to_string();
     [checksum(text.as_bytes()).as_bytes(), b" ", text.as_bytes(), b"\n"].concat()
 }
 
-/// The same with the line's number, which shows a line that is missing, doubled or moved. Its key is sorted last,
-/// because the first key says what kind of line it is.
-fn numbered(mut value: Value, number: u64) -> Vec<u8> {
+/// Like [`checksummed_line`], with the line number, which reveals missing, duplicated or moved lines. Its key sorts
+/// last, because the first key identifies the kind of line.
+fn numbered_line(mut value: Value, number: u64) -> Vec<u8> {
     if let Value::Object(map) = &mut value {
-        map.insert(NUMBER.to_owned(), number.into());
+        map.insert(LINE_NUMBER_KEY.to_owned(), number.into());
     }
-    sealed(&value)
+    checksummed_line(&value)
 }
 
 /// The number at the end of a line, without its line feed. Older recordings have none.
-fn number(line: &[u8]) -> Option<u64> {
-    let (_, number) = std::str::from_utf8(line).ok()?.strip_suffix('}')?.rsplit_once(&format!(",\"{NUMBER}\":"))?;
+fn line_number(line: &[u8]) -> Option<u64> {
+    let (_, number) =
+        std::str::from_utf8(line).ok()?.strip_suffix('}')?.rsplit_once(&format!(",\"{LINE_NUMBER_KEY}\":"))?;
     number.parse().ok()
 }
 
-fn one(name: &str, value: Value) -> Value {
+fn tagged(name: &str, value: Value) -> Value {
     Value::Object(Map::from_iter([(name.to_owned(), value)]))
 }
 
-/// The value after a line's checksum, if the checksum is right.
-fn value(line: &[u8]) -> Result<Value, String> {
+/// Verifies a line's checksum and parses the JSON after it.
+fn parse_checked(line: &[u8]) -> Result<Value, String> {
     let text = std::str::from_utf8(line).map_err(|error| format!("not UTF-8 at byte {}", error.valid_up_to()))?;
-    let (sum, text) = text.split_once(' ').ok_or("no checksum")?;
-    if sum != checksum(text.as_bytes()) {
+    let (stored_sum, text) = text.split_once(' ').ok_or("no checksum")?;
+    if stored_sum != checksum(text.as_bytes()) {
         return Err("its checksum does not fit: the line is damaged".to_owned());
     }
     serde_json::from_str(text).map_err(|error| format!("not JSON: {error}"))

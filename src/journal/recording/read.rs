@@ -6,20 +6,22 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::shape::{Shape, field};
-use super::{FILE_MAX, FORMAT, Header, LINE_MAX, Line, RecordingError, value};
+use super::codec::{RecordingCodec, decode_field};
+use super::{
+    FORMAT_VERSION, MAX_FILE_BYTES, MAX_LINE_BYTES, RecordingError, RecordingHeader, RecordingLine, parse_checked,
+};
 
 /// A recording that was read from its file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Recording {
     /// The first line.
-    pub header: Header,
+    pub header: RecordingHeader,
     /// The following lines, in order: turns, each with the batches of that turn.
-    pub lines: Vec<Line>,
-    /// Why it ends. `None`: the program died, or its disk was full.
-    pub ended: Option<String>,
+    pub lines: Vec<RecordingLine>,
+    /// Why the recording ends. `None` if the process died or its disk was full.
+    pub end_reason: Option<String>,
     /// The length of a last line that is incomplete.
-    pub cut_bytes: usize,
+    pub truncated_bytes: usize,
 }
 
 impl Recording {
@@ -30,59 +32,60 @@ impl Recording {
     pub fn read(path: &Path) -> Result<Recording, RecordingError> {
         let unreadable = |error| RecordingError::Unreadable(path.to_owned(), error);
         let file = File::open(path).map_err(unreadable)?;
-        if file.metadata().map_err(unreadable)?.len() > FILE_MAX {
+        if file.metadata().map_err(unreadable)?.len() > MAX_FILE_BYTES {
             return Err(RecordingError::TooLong(path.to_owned()));
         }
-        Recording::from(BufReader::new(file.take(FILE_MAX)), path)
+        Recording::from_reader(BufReader::new(file.take(MAX_FILE_BYTES)), path)
     }
 
-    /// The same from any reader; `path` is only used in errors.
+    /// Reads a recording from any reader; `path` is only used in errors.
     ///
     /// # Errors
     /// As [`Recording::read`].
-    pub fn from(mut source: impl BufRead, path: &Path) -> Result<Recording, RecordingError> {
-        let foreign = |why: String| RecordingError::Foreign { file: path.to_owned(), why };
+    pub fn from_reader(mut source: impl BufRead, path: &Path) -> Result<Recording, RecordingError> {
+        let not_a_recording = |reason: String| RecordingError::NotARecording { file: path.to_owned(), reason };
         let unreadable = |error| RecordingError::Unreadable(path.to_owned(), error);
-        let first = match next(&mut source).map_err(unreadable)? {
-            Next::Line(line) => line,
-            Next::Cut(bytes) => return Err(foreign(format!("{bytes} bytes and no line"))),
-            Next::TooLong => return Err(foreign("its first line has no end".to_owned())),
-            Next::End => return Err(foreign("it is empty".to_owned())),
+        let first = match next_line(&mut source).map_err(unreadable)? {
+            NextLine::Line(line) => line,
+            NextLine::Truncated(bytes) => return Err(not_a_recording(format!("{bytes} bytes and no line"))),
+            NextLine::TooLong => return Err(not_a_recording("its first line has no end".to_owned())),
+            NextLine::End => return Err(not_a_recording("it is empty".to_owned())),
         };
-        let mut head = value(&first).map_err(|why| foreign(format!("line 1: {why}")))?;
-        let format: u64 = field(&head, "format").map_err(|why| foreign(format!("line 1: {why}")))?;
-        if format > FORMAT {
-            return Err(RecordingError::Newer { file: path.to_owned(), format });
+        let mut head = parse_checked(&first).map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
+        let format: u64 =
+            decode_field(&head, "format").map_err(|reason| not_a_recording(format!("line 1: {reason}")))?;
+        if format > FORMAT_VERSION {
+            return Err(RecordingError::NewerFormat { file: path.to_owned(), format });
         }
-        let damaged = |line: usize, why: String| RecordingError::Damaged { file: path.to_owned(), line, why };
+        let damaged = |line: usize, reason: String| RecordingError::Damaged { file: path.to_owned(), line, reason };
         // Older recordings do not have this key, and count as those of real clusters.
         if let Value::Object(map) = &mut head {
             map.entry("model").or_insert(Value::Bool(false));
         }
-        let header = Header::take(&head).map_err(|why| damaged(1, why.to_string()))?;
-        let mut recording = Recording { header, lines: Vec::new(), ended: None, cut_bytes: 0 };
-        let mut last = super::number(&first);
+        let header = RecordingHeader::decode(&head).map_err(|reason| damaged(1, reason.to_string()))?;
+        let mut recording = Recording { header, lines: Vec::new(), end_reason: None, truncated_bytes: 0 };
+        let mut last = super::line_number(&first);
         for number in 2.. {
-            let line = match next(&mut source).map_err(unreadable)? {
-                Next::Line(line) => {
-                    let read = Line::read(&line).map_err(|why| damaged(number, why))?;
+            let line = match next_line(&mut source).map_err(unreadable)? {
+                NextLine::Line(line) => {
+                    let parsed = RecordingLine::parse(&line).map_err(|reason| damaged(number, reason))?;
                     last = last.map(|last| last.saturating_add(1));
-                    if super::number(&line) != last {
+                    if super::line_number(&line) != last {
                         return Err(damaged(number, "a line is missing here, doubled or moved".to_owned()));
                     }
-                    read
+                    parsed
                 }
-                Next::Cut(bytes) => {
-                    recording.cut_bytes = bytes;
+                NextLine::Truncated(bytes) => {
+                    recording.truncated_bytes = bytes;
                     break;
                 }
-                Next::TooLong => return Err(damaged(number, format!("longer than {LINE_MAX} bytes"))),
-                Next::End => break,
+                NextLine::TooLong => return Err(damaged(number, format!("longer than {MAX_LINE_BYTES} bytes"))),
+                NextLine::End => break,
             };
             match line {
-                _ if recording.ended.is_some() => return Err(damaged(number, "after the end".to_owned())),
-                Line::Header(_) => return Err(damaged(number, "a second header".to_owned())),
-                Line::End(why) => recording.ended = Some(why),
+                _ if recording.end_reason.is_some() => return Err(damaged(number, "after the end".to_owned())),
+                RecordingLine::Header(_) => return Err(damaged(number, "a second header".to_owned())),
+                RecordingLine::End(reason) => recording.end_reason = Some(reason),
                 other => recording.lines.push(other),
             }
         }
@@ -91,21 +94,21 @@ impl Recording {
 }
 
 /// The next part of the file.
-enum Next {
+enum NextLine {
     Line(Vec<u8>),
-    Cut(usize),
+    Truncated(usize),
     TooLong,
     End,
 }
 
-fn next(source: &mut impl BufRead) -> std::io::Result<Next> {
+fn next_line(source: &mut impl BufRead) -> std::io::Result<NextLine> {
     let mut line = Vec::new();
-    let limit = u64::try_from(LINE_MAX).unwrap_or(u64::MAX).saturating_add(1);
-    let read = source.by_ref().take(limit).read_until(b'\n', &mut line)?;
+    let limit = u64::try_from(MAX_LINE_BYTES).unwrap_or(u64::MAX).saturating_add(1);
+    let length = source.by_ref().take(limit).read_until(b'\n', &mut line)?;
     Ok(match line.pop() {
-        None => Next::End,
-        Some(b'\n') => Next::Line(line),
-        Some(_) if read > LINE_MAX => Next::TooLong,
-        Some(_) => Next::Cut(read),
+        None => NextLine::End,
+        Some(b'\n') => NextLine::Line(line),
+        Some(_) if length > MAX_LINE_BYTES => NextLine::TooLong,
+        Some(_) => NextLine::Truncated(length),
     })
 }

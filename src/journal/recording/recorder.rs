@@ -1,9 +1,9 @@
-//! Keeps the last minutes of every cluster in memory, ready to be saved.
+//! Keeps the last minutes of every cluster in a ring buffer, ready to be saved.
 //!
-//! Each event that goes into the engine becomes a line in memory. The oldest lines are dropped, by age and by size.
-//! When an incident opens, the [`Keeper`] gets the lines that are left, and every following line until the cluster has
-//! been quiet for a while. The reservations, pauses and routes from before the first line are kept as well, so the
-//! recording always knows the state with which the engine began.
+//! Each event that goes into the engine becomes a line in memory. The oldest lines are evicted by age and by size. When
+//! an incident opens, the [`RecordingWriter`] receives the buffered lines, and every following line until the cluster
+//! has been quiet for a while. The reservations, pauses and routes from before the first line are kept as well, so a
+//! recording always has the engine's initial state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -18,141 +18,149 @@ use defib_engine::saved::SavedState;
 use defib_engine::time::{ClockReading, UnixMs};
 use serde_json::Value;
 
-use super::shape::Shape;
-use super::{Cluster, FILE_MAX, FOLDER, Header, Intended, Keeper, Line, Memory, Told, Wrote, numbered, one};
+use super::codec::RecordingCodec;
+use super::{
+    MAX_FILE_BYTES, RECORDINGS_DIR, RecordedBatch, RecordedIntent, RecordedRow, RecordedSettings, RecordedState,
+    RecordingHeader, RecordingLine, RecordingWriter, numbered_line, tagged,
+};
 use crate::{records, restore};
 
-/// How long lines are remembered. A pod counts as settled after five minutes, and a rate needs five minutes, too.
-const REMEMBERED: Duration = Duration::from_secs(420);
+/// How long lines are buffered. A pod counts as settled after five minutes, and a rate needs five minutes too.
+const BUFFER_DURATION: Duration = Duration::from_secs(420);
 /// The memory for all clusters together.
-const BYTES_MAX: usize = 128 * 1024 * 1024;
+const MAX_TOTAL_BYTES: usize = 128 * 1024 * 1024;
 /// The memory for one cluster. Three nodes write about 6 kB a second, so seven minutes take 2.6 MB.
-const BYTES_OF_ONE: usize = 16 * 1024 * 1024;
+const MAX_CLUSTER_BYTES: usize = 16 * 1024 * 1024;
 /// How long a recording continues after its cluster's last incident closed.
-const QUIET: Duration = Duration::from_secs(60);
+const QUIET_PERIOD: Duration = Duration::from_secs(60);
 /// The longest duration of a recording.
-const LONGEST: Duration = Duration::from_secs(6 * 3600);
+const MAX_RECORDING_DURATION: Duration = Duration::from_secs(6 * 3600);
 
 /// The flight recorder of every cluster.
 #[derive(Debug)]
-pub struct Recorder {
+pub struct FlightRecorder {
     settings: FleetSettings,
-    /// The clusters are a model.
+    /// The clusters are simulated.
     model: bool,
-    keeper: Keeper,
-    /// The memory for each cluster.
-    bytes_each: usize,
+    writer: RecordingWriter,
+    bytes_per_cluster: usize,
     /// When the current turn began.
     now: ClockReading,
-    rings: BTreeMap<ClusterId, Ring>,
+    rings: BTreeMap<ClusterId, RingBuffer>,
 }
 
-/// The remembered lines of one cluster.
+/// The buffered lines of one cluster.
 #[derive(Debug)]
-struct Ring {
-    /// The engine's memory right before the first remembered line.
+struct RingBuffer {
+    /// The engine's state right before the first buffered line.
     saved: SavedState,
-    /// The time of that memory.
-    begins: ClockReading,
-    /// No line was dropped since the program began.
+    /// The time of that state.
+    begins_at: ClockReading,
+    /// No line was evicted since the process started.
     from_start: bool,
-    lines: VecDeque<Kept>,
+    lines: VecDeque<BufferedLine>,
     /// The number of the newest line.
-    number: u64,
+    last_number: u64,
     bytes: usize,
     /// Events of the current turn.
     events: Vec<Value>,
     /// Incidents that are open.
     incidents: BTreeSet<String>,
-    file: Option<Open>,
+    recording: Option<ActiveRecording>,
 }
 
-/// A remembered line.
 #[derive(Debug)]
-struct Kept {
+struct BufferedLine {
     now: ClockReading,
     bytes: Vec<u8>,
-    /// The batch of the line, if it has one. It is needed to update `saved` when the line is dropped.
+    /// The line's batch, if any. Needed to update `saved` when the line is evicted.
     batch: Option<Box<JournalBatch>>,
 }
 
 /// A recording that is being written.
 #[derive(Debug)]
-struct Open {
+struct ActiveRecording {
     since: ClockReading,
     /// When the last incident closed.
     quiet_since: Option<ClockReading>,
     bytes: u64,
 }
 
-impl Recorder {
-    /// Starts with the same memory as the engine.
+impl FlightRecorder {
+    /// Starts with the same saved state as the engine.
     #[must_use]
     pub fn new(
         settings: &FleetSettings,
         saved: &SavedState,
         now: ClockReading,
         model: bool,
-        keeper: Keeper,
-    ) -> Recorder {
-        let rings = settings.clusters.keys().map(|id| (id.clone(), Ring::new(id, saved, now))).collect();
-        Recorder { settings: settings.clone(), model, keeper, bytes_each: bytes_each(settings), now, rings }
+        writer: RecordingWriter,
+    ) -> FlightRecorder {
+        let rings = settings.clusters.keys().map(|id| (id.clone(), RingBuffer::new(id, saved, now))).collect();
+        FlightRecorder {
+            settings: settings.clone(),
+            model,
+            writer,
+            bytes_per_cluster: bytes_per_cluster(settings),
+            now,
+            rings,
+        }
     }
 
-    /// Applies other settings. A recording has only one set of settings. So current recordings end, and all remembered
-    /// lines are dropped. The next recording starts with the engine's current memory. For new clusters and for the
-    /// `heirs`, that is `saved`, as of `then`.
-    pub fn settle(
+    /// Applies new settings. A recording has only one set of settings, so active recordings end and all buffered lines
+    /// are dropped. The next recording starts with the engine's current state. For new clusters and for `successors`,
+    /// that is `saved` as of `saved_at`.
+    pub fn reconfigure(
         &mut self,
         settings: &FleetSettings,
-        (saved, then): (&SavedState, ClockReading),
-        heirs: &BTreeSet<ClusterId>,
+        (saved, saved_at): (&SavedState, ClockReading),
+        successors: &BTreeSet<ClusterId>,
     ) {
         for (id, ring) in &mut self.rings {
-            if ring.file.take().is_some() {
-                self.keeper.more(id, ring.last_line("the configuration was changed"));
-                self.keeper.end(id);
+            if ring.recording.take().is_some() {
+                self.writer.append(id, ring.end_line("the configuration was changed"));
+                self.writer.end(id);
             }
             while !ring.lines.is_empty() {
-                ring.forget();
+                ring.evict_oldest();
             }
             // An incident that is still open is recorded again, with the new settings.
             ring.incidents.clear();
         }
-        self.rings.retain(|id, _| !heirs.contains(id));
+        self.rings.retain(|id, _| !successors.contains(id));
         for id in settings.clusters.keys().filter(|id| !self.rings.contains_key(*id)).cloned().collect::<Vec<_>>() {
-            let ring = Ring { from_start: false, ..Ring::new(&id, saved, then) };
+            let ring = RingBuffer { from_start: false, ..RingBuffer::new(&id, saved, saved_at) };
             self.rings.insert(id, ring);
         }
-        (self.settings, self.bytes_each) = (settings.clone(), bytes_each(settings));
+        (self.settings, self.bytes_per_cluster) = (settings.clone(), bytes_per_cluster(settings));
     }
 
-    /// Starts a recorder in a folder beside the journal. If that fails, there are no recordings, and everything else
+    /// Starts a recorder in a directory beside the journal. If that fails, there are no recordings, but everything else
     /// works.
     #[must_use]
-    pub fn beside(
+    pub fn beside_journal(
         journal: &Path,
         settings: &FleetSettings,
         saved: &SavedState,
         now: ClockReading,
         model: bool,
-    ) -> Option<Recorder> {
-        let keeper = Keeper::start(&journal.join(FOLDER));
-        let keeper = keeper.inspect_err(|error| tracing::warn!(%error, "no flight recorder")).ok()?;
-        Some(Recorder::new(settings, saved, now, model, keeper))
+    ) -> Option<FlightRecorder> {
+        let writer = RecordingWriter::start(&journal.join(RECORDINGS_DIR));
+        let writer = writer.inspect_err(|error| tracing::warn!(%error, "no flight recorder")).ok()?;
+        Some(FlightRecorder::new(settings, saved, now, model, writer))
     }
 
     /// Records an event before it goes into the engine.
-    pub fn takes(&mut self, event: &EngineEvent) {
+    pub fn record_event(&mut self, event: &EngineEvent) {
         let cluster = match event {
             EngineEvent::CommandReceived(command) if matches!(command.kind, OperatorAction::Preview(_)) => return,
-            EngineEvent::Observed(seen) => seen.target.cluster(),
+            EngineEvent::Observed(observation) => observation.target.cluster(),
             EngineEvent::ConnectionLost { target, .. } => target.cluster(),
             EngineEvent::BatchStored { cluster, .. } | EngineEvent::StepEnded { cluster, .. } => Some(cluster),
             EngineEvent::CommandReceived(command) => command.kind.cluster(),
             EngineEvent::ObserverHealth(_) => None,
         };
-        let value = event.put();
+        let value = event.encode();
         match cluster {
             Some(cluster) => {
                 if let Some(ring) = self.rings.get_mut(cluster) {
@@ -163,39 +171,40 @@ impl Recorder {
         }
     }
 
-    /// Ends the list of this turn's events. The engine judges these clusters next.
-    pub fn turns<'a>(&mut self, now: ClockReading, mut due: impl Iterator<Item = &'a ClusterId>) {
+    /// Ends this turn's list of events. The engine evaluates the `due` clusters next.
+    pub fn record_turn<'a>(&mut self, now: ClockReading, mut due: impl Iterator<Item = &'a ClusterId>) {
         self.now = now;
         let mut next = due.next();
         for (id, ring) in &mut self.rings {
-            let judged = next == Some(id);
-            if judged {
+            let is_due = next == Some(id);
+            if is_due {
                 next = due.next();
             }
-            if judged || !ring.events.is_empty() {
+            if is_due || !ring.events.is_empty() {
                 let events = Value::Array(std::mem::take(&mut ring.events));
-                let turn =
-                    Value::Object([("now".to_owned(), now.put()), ("events".to_owned(), events)].into_iter().collect());
-                let bytes = ring.next_line(one("turn", turn));
-                ring.line(id, (&self.keeper, self.bytes_each), Kept { now, bytes, batch: None });
+                let turn = Value::Object(
+                    [("now".to_owned(), now.encode()), ("events".to_owned(), events)].into_iter().collect(),
+                );
+                let bytes = ring.next_line(tagged("turn", turn));
+                ring.push_line(id, (&self.writer, self.bytes_per_cluster), BufferedLine { now, bytes, batch: None });
             }
-            ring.rest(id, now, &self.keeper);
+            ring.stop_if_done(id, now, &self.writer);
         }
     }
 
     /// Records a batch that the engine wrote in this turn.
-    pub fn wrote(&mut self, batch: &JournalBatch) {
+    pub fn record_batch(&mut self, batch: &JournalBatch) {
         let now = self.now;
         let Some(ring) = self.rings.get_mut(&batch.cluster) else { return };
-        let rows = records::rows(batch, None);
-        let line = Line::Wrote(Wrote {
+        let rows = records::to_write_batch(batch, None);
+        let line = RecordingLine::Batch(RecordedBatch {
             now,
             batch: batch.id,
-            records: rows.records.iter().map(|row| Told::from(&row.body)).collect(),
+            records: rows.records.iter().map(|row| RecordedRow::from(&row.body)).collect(),
             steps: rows
                 .intents
                 .into_iter()
-                .map(|row| Intended {
+                .map(|row| RecordedIntent {
                     step: row.step,
                     run: row.run,
                     playbook: row.playbook,
@@ -204,8 +213,8 @@ impl Recorder {
                 })
                 .collect(),
         });
-        let kept = Kept { now, bytes: ring.next_line(line.put()), batch: Some(Box::new(batch.clone())) };
-        ring.line(&batch.cluster, (&self.keeper, self.bytes_each), kept);
+        let buffered = BufferedLine { now, bytes: ring.next_line(line.encode()), batch: Some(Box::new(batch.clone())) };
+        ring.push_line(&batch.cluster, (&self.writer, self.bytes_per_cluster), buffered);
         for record in &batch.records {
             let JournalRecord::Incident { incident, state, .. } = record else { continue };
             if *state == IncidentState::Closed {
@@ -213,69 +222,69 @@ impl Recorder {
                 continue;
             }
             let opens = ring.incidents.insert(incident.clone());
-            if opens && ring.file.is_none() {
-                ring.keep(&batch.cluster, incident, now, (&self.settings, self.model), &self.keeper);
+            if opens && ring.recording.is_none() {
+                ring.start_recording(&batch.cluster, incident, now, (&self.settings, self.model), &self.writer);
             }
         }
     }
 }
 
-impl Ring {
-    fn new(id: &ClusterId, saved: &SavedState, now: ClockReading) -> Ring {
-        Ring {
-            saved: of_one(saved, id),
-            begins: now,
+impl RingBuffer {
+    fn new(id: &ClusterId, saved: &SavedState, now: ClockReading) -> RingBuffer {
+        RingBuffer {
+            saved: state_for_cluster(saved, id),
+            begins_at: now,
             from_start: true,
             lines: VecDeque::new(),
-            number: 0,
+            last_number: 0,
             bytes: 0,
             events: Vec::new(),
             incidents: BTreeSet::new(),
-            file: None,
+            recording: None,
         }
     }
 
     fn next_line(&mut self, value: Value) -> Vec<u8> {
-        self.number += 1;
-        numbered(value, self.number)
+        self.last_number += 1;
+        numbered_line(value, self.last_number)
     }
 
-    /// The end of a recording. It is not remembered, so its number is used again.
-    fn last_line(&self, why: &str) -> Vec<u8> {
-        numbered(Line::End(why.to_owned()).put(), self.number + 1)
+    /// Builds the last line of a recording. It is not buffered, so its number is reused.
+    fn end_line(&self, reason: &str) -> Vec<u8> {
+        numbered_line(RecordingLine::End(reason.to_owned()).encode(), self.last_number + 1)
     }
 
-    /// Remembers a line, drops lines that are too old or too many, and writes the line to a current recording.
-    fn line(&mut self, id: &str, (keeper, bytes_max): (&Keeper, usize), kept: Kept) {
-        if let Some(file) = &mut self.file {
-            file.bytes += kept.bytes.len() as u64;
-            if !keeper.more(id, kept.bytes.clone()) {
+    /// Buffers a line, evicts lines that are too old or too many, and appends the line to the active recording.
+    fn push_line(&mut self, id: &str, (writer, max_bytes): (&RecordingWriter, usize), buffered: BufferedLine) {
+        if let Some(recording) = &mut self.recording {
+            recording.bytes += buffered.bytes.len() as u64;
+            if !writer.append(id, buffered.bytes.clone()) {
                 tracing::warn!(cluster = id, "the recording ends early: its disk is too slow");
-                keeper.end(id);
-                self.file = None;
+                writer.end(id);
+                self.recording = None;
             }
         }
-        let now = kept.now;
-        self.bytes += kept.bytes.len();
-        self.lines.push_back(kept);
-        let old = |first: &Kept| now.mono.since(first.now.mono) > REMEMBERED;
+        let now = buffered.now;
+        self.bytes += buffered.bytes.len();
+        self.lines.push_back(buffered);
+        let is_expired = |first: &BufferedLine| now.mono.since(first.now.mono) > BUFFER_DURATION;
         while let Some(first) = self.lines.front()
-            && (self.bytes > bytes_max || old(first))
+            && (self.bytes > max_bytes || is_expired(first))
         {
-            self.forget();
+            self.evict_oldest();
         }
     }
 
-    /// Drops the first turn, with its batches.
-    fn forget(&mut self) {
+    /// Evicts the first turn, with its batches.
+    fn evict_oldest(&mut self) {
         while let Some(first) = self.lines.pop_front() {
             self.from_start = false;
             self.bytes -= first.bytes.len();
-            let passed = first.now.mono.since(self.begins.mono);
-            self.begins = first.now;
+            let elapsed = first.now.mono.since(self.begins_at.mono);
+            self.begins_at = first.now;
             match first.batch {
-                Some(batch) => restore::apply_batch(&mut self.saved, &batch, passed),
-                None => restore::age_by(&mut self.saved, passed),
+                Some(batch) => restore::apply_batch(&mut self.saved, &batch, elapsed),
+                None => restore::age_by(&mut self.saved, elapsed),
             }
             if self.lines.front().is_none_or(|next| next.batch.is_none()) {
                 break;
@@ -283,119 +292,128 @@ impl Ring {
         }
     }
 
-    /// Starts a recording for a new incident, with all remembered lines.
-    fn keep(
+    /// Starts a recording for a new incident, with all buffered lines.
+    fn start_recording(
         &mut self,
         id: &str,
         incident: &str,
         now: ClockReading,
         (settings, model): (&FleetSettings, bool),
-        keeper: &Keeper,
+        writer: &RecordingWriter,
     ) {
-        let header = Header {
-            program: env!("CARGO_PKG_VERSION").to_owned(),
+        let header = RecordingHeader {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             model,
             cluster: id.to_owned(),
             incident: incident.to_owned(),
-            opened: now,
-            begins: self.begins,
+            opened_at: now,
+            begins_at: self.begins_at,
             from_start: self.from_start,
             mode: settings.mode,
-            settings: Cluster {
-                own: settings.clusters.get(id).cloned().unwrap_or_default(),
+            settings: RecordedSettings {
+                cluster: settings.clusters.get(id).cloned().unwrap_or_default(),
                 disruptive: settings.disruption_limits,
             },
-            canaries: settings.network_checks.clone(),
-            playbooks: settings.playbooks.iter().map(|one| (one.name.clone(), one.source.clone())).collect(),
-            saved: Memory(self.saved.clone()),
+            network_checks: settings.network_checks.clone(),
+            playbooks: settings
+                .playbooks
+                .iter()
+                .map(|playbook| (playbook.name.clone(), playbook.source.clone()))
+                .collect(),
+            saved: RecordedState(self.saved.clone()),
         };
-        let mut bytes = numbered(Line::Header(Box::new(header)).put(), self.number - self.lines.len() as u64);
+        let mut bytes =
+            numbered_line(RecordingLine::Header(Box::new(header)).encode(), self.last_number - self.lines.len() as u64);
         self.lines.iter().for_each(|line| bytes.extend_from_slice(&line.bytes));
         let length = bytes.len() as u64;
-        if keeper.begin(id, name(id, incident, now), bytes) {
-            self.file = Some(Open { since: now, quiet_since: None, bytes: length });
+        if writer.begin(id, file_name(id, incident, now), bytes) {
+            self.recording = Some(ActiveRecording { since: now, quiet_since: None, bytes: length });
         } else {
             tracing::warn!(cluster = id, incident, "no recording: the disk is too slow");
         }
     }
 
     /// Ends the recording if the cluster has been quiet for long enough, or if the recording is too long.
-    fn rest(&mut self, id: &str, now: ClockReading, keeper: &Keeper) {
-        let Some(file) = &mut self.file else { return };
-        file.quiet_since = if self.incidents.is_empty() { file.quiet_since.or(Some(now)) } else { None };
-        let quiet = file.quiet_since.is_some_and(|since| now.mono.since(since.mono) >= QUIET);
-        let why = if quiet {
+    fn stop_if_done(&mut self, id: &str, now: ClockReading, writer: &RecordingWriter) {
+        let Some(recording) = &mut self.recording else { return };
+        recording.quiet_since = if self.incidents.is_empty() { recording.quiet_since.or(Some(now)) } else { None };
+        let quiet = recording.quiet_since.is_some_and(|since| now.mono.since(since.mono) >= QUIET_PERIOD);
+        let reason = if quiet {
             "the cluster has been quiet for a minute"
-        } else if now.mono.since(file.since.mono) >= LONGEST {
+        } else if now.mono.since(recording.since.mono) >= MAX_RECORDING_DURATION {
             "it has gone on for six hours"
-        } else if file.bytes >= FILE_MAX / 2 {
+        } else if recording.bytes >= MAX_FILE_BYTES / 2 {
             "it is long enough"
         } else {
             return;
         };
-        keeper.more(id, self.last_line(why));
-        keeper.end(id);
-        self.file = None;
+        writer.append(id, self.end_line(reason));
+        writer.end(id);
+        self.recording = None;
     }
 }
 
-impl Drop for Recorder {
-    /// Ends all recordings, because the program ends.
+impl Drop for FlightRecorder {
+    /// Ends all recordings, because the process is exiting.
     fn drop(&mut self) {
-        for (id, ring) in self.rings.iter().filter(|(_, ring)| ring.file.is_some()) {
-            self.keeper.more(id, ring.last_line("its defib was ended"));
-            self.keeper.end(id);
+        for (id, ring) in self.rings.iter().filter(|(_, ring)| ring.recording.is_some()) {
+            self.writer.append(id, ring.end_line("its defib was ended"));
+            self.writer.end(id);
         }
     }
 }
 
-/// The memory for one cluster.
-fn bytes_each(settings: &FleetSettings) -> usize {
-    (BYTES_MAX / settings.clusters.len().max(1)).min(BYTES_OF_ONE)
+fn bytes_per_cluster(settings: &FleetSettings) -> usize {
+    (MAX_TOTAL_BYTES / settings.clusters.len().max(1)).min(MAX_CLUSTER_BYTES)
 }
 
-/// The part of an earlier process's memory that is about one cluster.
-fn of_one(saved: &SavedState, id: &ClusterId) -> SavedState {
-    fn mine<T: Clone>(map: &BTreeMap<ClusterId, T>, id: &ClusterId) -> BTreeMap<ClusterId, T> {
-        map.get(id).map(|one| (id.clone(), one.clone())).into_iter().collect()
+/// Returns the part of `saved` that belongs to one cluster.
+fn state_for_cluster(saved: &SavedState, id: &ClusterId) -> SavedState {
+    fn only_cluster<T: Clone>(map: &BTreeMap<ClusterId, T>, id: &ClusterId) -> BTreeMap<ClusterId, T> {
+        map.get(id).map(|value| (id.clone(), value.clone())).into_iter().collect()
     }
     SavedState {
-        reservations: saved.reservations.iter().filter(|one| one.cluster == *id).cloned().collect(),
-        last_incident: mine(&saved.last_incident, id),
-        last_run: mine(&saved.last_run, id),
-        routes: mine(&saved.routes, id),
-        pauses: mine(&saved.pauses, id),
-        global_pauses: mine(&saved.global_pauses, id),
-        acks: saved.acks.iter().filter(|one| one.value.cluster == *id).cloned().collect(),
-        incidents: mine(&saved.incidents, id),
-        unresolved: mine(&saved.unresolved, id),
-        harm: mine(&saved.harm, id),
+        reservations: saved.reservations.iter().filter(|reservation| reservation.cluster == *id).cloned().collect(),
+        last_incident: only_cluster(&saved.last_incident, id),
+        last_run: only_cluster(&saved.last_run, id),
+        routes: only_cluster(&saved.routes, id),
+        pauses: only_cluster(&saved.pauses, id),
+        global_pauses: only_cluster(&saved.global_pauses, id),
+        acks: saved.acks.iter().filter(|ack| ack.value.cluster == *id).cloned().collect(),
+        incidents: only_cluster(&saved.incidents, id),
+        unresolved: only_cluster(&saved.unresolved, id),
+        harm: only_cluster(&saved.harm, id),
     }
 }
 
-/// The recording of an incident: its own, or that of an earlier incident of the same cluster, if it was still being
+/// Finds the recording of an incident: its own, or that of an earlier incident of the same cluster that was still being
 /// written then.
 #[must_use]
-pub fn of_incident(journal: &Path, cluster: &str, incident: &str, opened: UnixMs) -> Option<PathBuf> {
+pub fn find_recording(journal: &Path, cluster: &str, incident: &str, opened: UnixMs) -> Option<PathBuf> {
     let number = |id: &str| id.strip_prefix("I-")?.split('-').next()?.parse::<u64>().ok();
-    let (wanted, begins) = (number(incident)?, format!("{}-", safe(cluster)));
-    let has = |entry: std::fs::DirEntry| {
-        let of = number(entry.file_name().to_str()?.strip_prefix(&begins)?)?;
-        let ended = entry.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
-        let then = of < wanted && ended.as_millis() >= u128::try_from(opened.0).unwrap_or(0);
-        (of == wanted || then).then(|| (of, entry.path()))
+    let (wanted, prefix) = (number(incident)?, format!("{}-", sanitize(cluster)));
+    let covers_incident = |entry: std::fs::DirEntry| {
+        let recorded = number(entry.file_name().to_str()?.strip_prefix(&prefix)?)?;
+        let modified = entry.metadata().ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+        let overlaps = recorded < wanted && modified.as_millis() >= u128::try_from(opened.0).unwrap_or(0);
+        (recorded == wanted || overlaps).then(|| (recorded, entry.path()))
     };
-    std::fs::read_dir(journal.join(FOLDER)).ok()?.flatten().filter_map(has).max().map(|(_, path)| path)
+    std::fs::read_dir(journal.join(RECORDINGS_DIR))
+        .ok()?
+        .flatten()
+        .filter_map(covers_incident)
+        .max()
+        .map(|(_, path)| path)
 }
 
 /// Replaces every character that should not be in a file's name by `_`.
-fn safe(text: &str) -> String {
-    text.chars().map(|one| if one.is_ascii_alphanumeric() || one == '-' { one } else { '_' }).collect()
+fn sanitize(text: &str) -> String {
+    text.chars().map(|c| if c.is_ascii_alphanumeric() || c == '-' { c } else { '_' }).collect()
 }
 
 /// `prod-I-7-20260217T000530Z`.
-fn name(cluster: &str, incident: &str, now: ClockReading) -> String {
+fn file_name(cluster: &str, incident: &str, now: ClockReading) -> String {
     let at: String =
-        defib_base::wall_clock::format_date_time(now.wall.0).chars().filter(|one| !"-:".contains(*one)).collect();
-    format!("{}-{}-{at}", safe(cluster), safe(incident))
+        defib_base::wall_clock::format_date_time(now.wall.0).chars().filter(|c| !"-:".contains(*c)).collect();
+    format!("{}-{}-{at}", sanitize(cluster), sanitize(incident))
 }

@@ -20,7 +20,7 @@ use defib_engine::saved::{OpenIncident, SavedState};
 use defib_engine::settings::ClusterSettings;
 use serde_json::{Map, Value};
 
-use super::shape::{Misshapen, Shape, field, fields};
+use super::codec::{DecodeError, RecordingCodec, decode_field, fields};
 
 fields! {
     Observation {

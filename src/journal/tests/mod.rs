@@ -1,12 +1,12 @@
-//! The journal against crashes, a full disk, damage, a second opener and readers beside it.
+//! Tests the journal against crashes, a full disk, corruption, a second writer and concurrent readers.
 
 mod bodies;
-mod damage;
-mod forgetting;
+mod corruption;
+mod data_loss;
+mod pruning;
 mod reading;
-mod remembered;
-mod renamed;
-mod taken;
+mod recovery;
+mod renames;
 mod writing;
 
 use std::fs;
@@ -17,14 +17,14 @@ use defib_engine::time::UnixMs;
 use rusqlite::Connection;
 use serde_json::{Value, json};
 
-use super::prune::Limits;
-use super::store::Manner;
+use super::prune::RetentionLimits;
+use super::store::JournalOpenOptions;
 use super::*;
 
 const NOW: UnixMs = UnixMs(1_800_000_000_000);
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-fn intent(step: &str, reserved_at_ms: i64) -> IntentRow {
+fn intent_row(step: &str, reserved_at_ms: i64) -> IntentRow {
     IntentRow {
         step: step.to_owned(),
         run: "run-1".to_owned(),
@@ -39,69 +39,69 @@ fn intent(step: &str, reserved_at_ms: i64) -> IntentRow {
     }
 }
 
-fn intents(rows: Vec<IntentRow>) -> WriteBatch {
+fn intent_batch(rows: Vec<IntentRow>) -> WriteBatch {
     WriteBatch { intents: rows, ..WriteBatch::default() }
 }
 
-fn ended(step: &str) -> WriteBatch {
-    let ended = Ended { step: step.to_owned(), outcome: Outcome::Done, detail: "ok".to_owned(), ended_at_ms: NOW.0 };
+fn outcome_batch(step: &str) -> WriteBatch {
+    let ended =
+        OutcomeRow { step: step.to_owned(), outcome: IntentOutcome::Done, detail: "ok".to_owned(), ended_at_ms: NOW.0 };
     WriteBatch { outcomes: vec![ended], ..WriteBatch::default() }
 }
 
-fn record(number: usize, at_ms: i64) -> NewRecord {
+fn test_record(number: usize, at_ms: i64) -> NewRecord {
     NewRecord {
         at_ms,
         cluster: if number.is_multiple_of(2) { "lab" } else { "home" }.to_owned(),
-        body: raw(if number.is_multiple_of(3) { "finding" } else { "decision" }, json!({ "number": number })),
+        body: raw_body(if number.is_multiple_of(3) { "finding" } else { "decision" }, json!({ "number": number })),
     }
 }
 
-/// A row with any contents, as another version of the program may have written it.
-fn raw(kind: &str, body: Value) -> Body {
-    Body::Other { kind: kind.to_owned(), body }
+/// Returns a row body with arbitrary contents, as another version of defib may have written it.
+fn raw_body(kind: &str, body: Value) -> RecordBody {
+    RecordBody::Other { kind: kind.to_owned(), body }
 }
 
-fn records(rows: Vec<NewRecord>) -> WriteBatch {
+fn record_batch(rows: Vec<NewRecord>) -> WriteBatch {
     WriteBatch { records: rows, ..WriteBatch::default() }
 }
 
-fn write(journal: &Journal, batch: WriteBatch) -> Result<(), JournalError> {
+fn write_batch(journal: &Journal, batch: WriteBatch) -> Result<(), JournalError> {
     let (sender, reply) = mpsc::channel();
     journal.append(batch, move |result| sender.send(result).unwrap());
     reply.recv().unwrap()
 }
 
-/// A journal's folder, inside a folder that has room for the mark.
-struct Folder {
-    room: tempfile::TempDir,
+/// A journal directory inside a temporary parent, which also holds the marker file.
+struct TempJournalDir {
+    parent: tempfile::TempDir,
     path: PathBuf,
 }
 
-impl Folder {
+impl TempJournalDir {
     fn path(&self) -> &Path {
         &self.path
     }
 }
 
-fn folder() -> Folder {
-    let room = tempfile::tempdir().unwrap();
-    let path = room.path().join("journal");
+fn temp_journal_dir() -> TempJournalDir {
+    let parent = tempfile::tempdir().unwrap();
+    let path = parent.path().join("journal");
     fs::create_dir(&path).unwrap();
-    Folder { room, path }
+    TempJournalDir { parent, path }
 }
 
-/// Opens a journal with low limits.
-fn keeps(folder: &Path, now: UnixMs, limits: Limits) -> Opened {
-    Journal::open_as(folder, now, Manner { limits, ..Manner::default() }).unwrap()
+fn open_with_limits(dir: &Path, now: UnixMs, limits: RetentionLimits) -> OpenedJournal {
+    Journal::open_with(dir, now, JournalOpenOptions { limits, ..JournalOpenOptions::default() }).unwrap()
 }
 
-fn open(folder: &Path) -> Opened {
-    Journal::open(folder, NOW).unwrap()
+fn open_journal(dir: &Path) -> OpenedJournal {
+    Journal::open(dir, NOW).unwrap()
 }
 
-/// The files of an open journal as they are on the disk, which is what a power cut leaves.
-fn crash_copy(from: &Path) -> Folder {
-    let to = folder();
+/// Copies the files of an open journal as they are on disk, which simulates a power loss.
+fn crash_copy(from: &Path) -> TempJournalDir {
+    let to = temp_journal_dir();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         fs::copy(entry.path(), to.path().join(entry.file_name())).unwrap();

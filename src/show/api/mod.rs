@@ -47,7 +47,7 @@ pub use postmortem::{Brief, Postmortem, Statement};
 pub use reason::{NotKnown, Until};
 pub(crate) use restoration::made as restoration;
 pub use restoration::{Copy, Restoration, Typed};
-pub use state::{Chain, Harm, Limit, Open, Pause, Proposed, Record, Route, Run, Source, State, record};
+pub use state::{Chain, Harm, Limit, Open, PauseEntry, Proposed, Record, Route, Run, Source, State, record};
 pub use state::{Frame, state};
 pub(crate) use watched::About;
 pub use watched::Watched;
@@ -74,8 +74,8 @@ impl From<&FindingKey> for Named {
     }
 }
 
-impl From<&body::Named> for Named {
-    fn from(named: &body::Named) -> Named {
+impl From<&body::FindingRef> for Named {
+    fn from(named: &body::FindingRef) -> Named {
         Named { finding: named.finding.clone(), scope: named.scope.clone() }
     }
 }

@@ -6,8 +6,8 @@ use defib_engine::ledger::LimitUsage;
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::{ClusterStatus, Finding};
 use defib_engine::time::{ClockReading, MonotonicTime};
-pub use defib_journal::body::Pause;
-use defib_journal::{Body, NewRecord, RECORD_VERSION, Seen, body};
+pub use defib_journal::body::PauseEntry;
+use defib_journal::{NewRecord, NoticeAck, RECORD_VERSION, RecordBody, body};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -84,9 +84,9 @@ pub struct State {
     pub harm: Option<Harm>,
     /// Who has said "I have seen it" about this outage; null: nobody.
     #[serde(default)]
-    pub seen: Option<Seen>,
+    pub seen: Option<NoticeAck>,
     /// The pauses in force.
-    pub pauses: Vec<Pause>,
+    pub pauses: Vec<PauseEntry>,
     /// The VIP; null: none is configured.
     #[serde(default)]
     pub vip: Option<String>,
@@ -111,12 +111,12 @@ pub enum Source {
     /// One look, which cannot know since when something is wrong.
     Look,
     /// The journal, with what the daemon showed last. An older version did not write that.
-    Journal(Option<Box<body::State>>),
+    Journal(Option<Box<body::StateBody>>),
 }
 
 impl State {
     /// What the daemon showed last, if this state comes from its journal.
-    pub(crate) fn recorded(&self) -> Option<&body::State> {
+    pub(crate) fn recorded(&self) -> Option<&body::StateBody> {
         if let Source::Journal(shown) = &self.source { shown.as_deref() } else { None }
     }
 
@@ -305,7 +305,7 @@ pub struct Record {
     pub version: u32,
     /// What it says.
     #[serde(flatten)]
-    pub body: Body,
+    pub body: RecordBody,
 }
 
 /// Everything in a [`State`] that does not come from the engine: the configuration, and the age of the data.
@@ -431,10 +431,10 @@ pub fn state(frame: Frame, status: Option<&ClusterStatus>) -> State {
         pauses: status
             .pauses
             .iter()
-            .map(|pause| Pause {
+            .map(|pause| PauseEntry {
                 kind: pause.kind.name().to_owned(),
-                holds: pause.blocks_from.to_string(),
-                by: pause.by.clone(),
+                blocks_from: pause.blocks_from.to_string(),
+                requested_by: pause.by.clone(),
                 reason: pause.reason.clone(),
                 since_ms: pause.since.0,
                 until_ms: pause.until.map(|until| until.0),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use defib_base::wall_clock::format_date_time;
 use defib_engine::time::UnixMs;
-use defib_journal::{Event, Notice};
+use defib_journal::{NoticeBody, NoticeEvent};
 use serde_json::json;
 
 use super::http::Post;
@@ -30,15 +30,15 @@ pub(super) fn base(address: &str) -> String {
     format!("{}{query}", base.unwrap_or(place))
 }
 
-pub(super) fn post(notice: &Notice, now: UnixMs) -> Post {
+pub(super) fn post(notice: &NoticeBody, now: UnixMs) -> Post {
     // Messages from older journals lack `critical`.
-    let critical = notice.critical || notice.is_outage() || notice.event == Event::NeedsPerson;
+    let critical = notice.critical || notice.is_outage() || notice.event == NoticeEvent::NeedsOperator;
     let begins = UnixMs(notice.since_ms.min(now.0));
     let alert = |severity: &str, is: bool| {
         let ends = match notice.event {
             _ if !is => now.before(ENDED_AGO),
-            Event::Recovered => now.before(ENDED_AGO),
-            Event::Test => now.after(AGAIN_EVERY),
+            NoticeEvent::Recovered => now.before(ENDED_AGO),
+            NoticeEvent::Test => now.after(AGAIN_EVERY),
             _ => now.after(LASTS),
         };
         json!({
@@ -67,14 +67,14 @@ mod tests {
     fn a_later_message_does_not_resolve_the_critical_alert() {
         let now = UnixMs(1_800_000_000_000);
         let firing = |event, critical| {
-            let notice = Notice { event, critical, state: "degraded".to_owned(), ..Notice::default() };
+            let notice = NoticeBody { event, critical, state: "degraded".to_owned(), ..NoticeBody::default() };
             let alerts: Vec<Value> = serde_json::from_str(&post(&notice, now).body).unwrap();
             let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&format_date_time(now.0)));
             firing.map(|alert| alert["labels"]["severity"].clone()).collect::<Vec<_>>()
         };
-        assert_eq!(firing(Event::Degraded, false), ["warning"]);
-        assert_eq!(firing(Event::NeedsPerson, false), ["critical"]);
-        assert_eq!(firing(Event::Reminder, true), ["critical"]);
-        assert_eq!(firing(Event::Recovered, true), [""; 0]);
+        assert_eq!(firing(NoticeEvent::Degraded, false), ["warning"]);
+        assert_eq!(firing(NoticeEvent::NeedsOperator, false), ["critical"]);
+        assert_eq!(firing(NoticeEvent::Reminder, true), ["critical"]);
+        assert_eq!(firing(NoticeEvent::Recovered, true), [""; 0]);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use defib_clusters::client::detail;
 use defib_config::{CommandInputFormat, ReceiverConfig};
-use defib_journal::Notice;
+use defib_journal::NoticeBody;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
@@ -32,7 +32,7 @@ const WORD_BYTES_MAX: usize = 39;
 /// Runs the program, and returns the beginning of what it printed.
 pub(super) async fn tell(
     to: &ReceiverConfig,
-    notice: &Notice,
+    notice: &NoticeBody,
     quiet: bool,
     link: Option<&str>,
 ) -> Result<String, SendError> {

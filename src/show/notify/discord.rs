@@ -3,7 +3,7 @@
 //! The title is the message's content, which a phone's notification shows. The text is an embed, because content has
 //! only 2,000 characters. Both are Markdown.
 
-use defib_journal::{Event, Notice};
+use defib_journal::{NoticeBody, NoticeEvent};
 use serde_json::json;
 
 use super::http::Post;
@@ -22,7 +22,7 @@ pub(super) fn base(address: &str) -> String {
     address.replacen("/api/webhooks/", "/api/v10/webhooks/", 1)
 }
 
-pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>) -> Post {
+pub(super) fn post(notice: &NoticeBody, quiet: bool, link: Option<&str>) -> Post {
     let piece = |piece: Piece<'_>| match piece {
         Piece::Words(text) => literal(text),
         Piece::Code(text) => format!("`{text}`"),
@@ -32,7 +32,7 @@ pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>) -> Post {
     let link = link.map_or_else(String::new, |url| format!("\n[{LABEL}]({url})"));
     let description = clipped(&lines.join("\n"), DESCRIPTION_MAX - link.len()) + &link;
     let colour = match notice.event {
-        Event::Recovered | Event::Test => 0x002e_7d32,
+        NoticeEvent::Recovered | NoticeEvent::Test => 0x002e_7d32,
         _ if notice.is_outage() => 0x00c6_2828,
         _ => 0x00f9_a825,
     };

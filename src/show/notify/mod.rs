@@ -1,6 +1,6 @@
 //! Notifies people: a message when something happens that they should know, and a sign of life while nothing does.
 //!
-//! 1. A message is one type, [`Notice`]. Its text is the first lines of `defib status` (`text`).
+//! 1. A message is one type, [`NoticeBody`]. Its text is the first lines of `defib status` (`text`).
 //! 2. `thread` decides which message is due. It is a pure function of the messages so far, the current state, and the
 //!    time.
 //! 3. The messages so far are read from the journal, and the events from its fold (`past`). So a restart
@@ -45,7 +45,7 @@ use std::time::Duration;
 
 use defib_config::{ReceiverConfig, ReceiverKind};
 use defib_engine::time::ClockReading;
-use defib_journal::{Body, Event, Journal, Notice, Reader, RecordRow};
+use defib_journal::{Journal, JournalReader, NoticeBody, NoticeEvent, RecordBody, RecordRow};
 use tokio::sync::watch;
 
 use crate::api::{Level, Watched};
@@ -99,7 +99,7 @@ async fn send(receivers: &mut Receivers, hub: &Arc<Hub>, journal: &Weak<Journal>
         for (revision, record) in hub.records_after(seen) {
             seen = revision;
             threads.take(Stamp { seq: 0, at_ms: record.at_ms }, &record.cluster, &record.body, now);
-            if let Body::Reload(reload) = &record.body {
+            if let RecordBody::Reload(reload) = &record.body {
                 due.extend(threads.close_others(&reload.watched, now));
             }
         }
@@ -118,7 +118,7 @@ async fn send(receivers: &mut Receivers, hub: &Arc<Hub>, journal: &Weak<Journal>
         }
         due.extend(say(hub, threads, now, &[]));
         if !due.is_empty() {
-            let joins: Vec<Event> = due.iter().map(|notice| notice.event).collect();
+            let joins: Vec<NoticeEvent> = due.iter().map(|notice| notice.event).collect();
             due.extend(say(hub, threads, now, &joins));
             hub.offer(&open(hub, threads));
         }
@@ -136,8 +136,8 @@ struct Threads {
 
 impl Threads {
     /// Applies the next row of the journal.
-    fn take(&mut self, row: Stamp, cluster: &str, body: &Body, now: ClockReading) {
-        if let Body::Heirs(heirs) = body {
+    fn take(&mut self, row: Stamp, cluster: &str, body: &RecordBody, now: ClockReading) {
+        if let RecordBody::Successors(heirs) = body {
             heirs.rename_keys(&mut self.past.clusters);
             heirs.rename_keys(&mut self.by_cluster);
             for name in heirs.renamed.values() {
@@ -151,7 +151,7 @@ impl Threads {
     }
 
     /// Ends the open threads of all clusters that are not `watched`, and returns their last messages.
-    fn close_others(&mut self, watched: &[String], now: ClockReading) -> Vec<Notice> {
+    fn close_others(&mut self, watched: &[String], now: ClockReading) -> Vec<NoticeBody> {
         let others = self.by_cluster.iter_mut().filter(|(name, _)| !watched.contains(name));
         others.filter_map(|(_, thread)| thread.close(now)).collect()
     }
@@ -162,12 +162,12 @@ fn watched(hub: &Hub) -> Vec<String> {
 }
 
 /// The newest message of each watched cluster whose outage is not over.
-fn open(hub: &Hub, threads: &BTreeMap<String, Thread>) -> Vec<Notice> {
+fn open(hub: &Hub, threads: &BTreeMap<String, Thread>) -> Vec<NoticeBody> {
     hub.settled().watched.iter().filter_map(|one| threads.get(&one.name)?.open().cloned()).collect()
 }
 
 /// The messages that are due now, and those that are due soon for one of the reasons in `joins`.
-fn say(hub: &Hub, threads: &mut BTreeMap<String, Thread>, now: ClockReading, joins: &[Event]) -> Vec<Notice> {
+fn say(hub: &Hub, threads: &mut BTreeMap<String, Thread>, now: ClockReading, joins: &[NoticeEvent]) -> Vec<NoticeBody> {
     let due = |one: &Watched| {
         let thread = threads.entry(one.name.clone()).or_default();
         let level = hub.latest(&one.name).1.map_or(Level::Unknown, |status| Level::of(&status));
@@ -186,7 +186,7 @@ async fn rows(journal: &Weak<Journal>, folder: &Path) -> Vec<RecordRow> {
 
 /// The rows on the disk, the oldest first; empty if the journal cannot be read.
 fn read(folder: &Path) -> Vec<RecordRow> {
-    let read = Reader::open(folder).and_then(|reader| reader.recent_records(ROWS_MAX, None, &KINDS));
+    let read = JournalReader::open(folder).and_then(|reader| reader.recent_records(ROWS_MAX, None, &KINDS));
     match read {
         Ok(page) => page.rows.into_iter().rev().collect(),
         Err(error) => {

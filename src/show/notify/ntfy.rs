@@ -1,6 +1,6 @@
 //! ntfy, for phones: <https://docs.ntfy.sh/publish/>.
 
-use defib_journal::{Event, Notice};
+use defib_journal::{NoticeBody, NoticeEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use super::http::Post;
 use super::seen::{LABEL, offered};
 
 /// The buttons "I have seen it". They write the ticket to `topic`; without such a topic, one opens the `link`.
-pub(super) fn buttons(notice: &Notice, link: Option<&str>, topic: Option<&str>, people: &[String]) -> Vec<Value> {
+pub(super) fn buttons(notice: &NoticeBody, link: Option<&str>, topic: Option<&str>, people: &[String]) -> Vec<Value> {
     let (Some(ticket), Some(topic)) = (offered(notice), topic) else {
         return Vec::from_iter(link.map(|url| json!({ "action": "view", "label": LABEL, "url": url })));
     };
@@ -22,7 +22,7 @@ pub(super) fn buttons(notice: &Notice, link: Option<&str>, topic: Option<&str>, 
     }
 }
 
-pub(super) fn post(notice: &Notice, quiet: bool, buttons: &[Value]) -> Post {
+pub(super) fn post(notice: &NoticeBody, quiet: bool, buttons: &[Value]) -> Post {
     // 5 keeps ringing, 3 rings once, 2 makes no sound.
     let priority = match notice.event {
         _ if quiet => "2",
@@ -30,9 +30,9 @@ pub(super) fn post(notice: &Notice, quiet: bool, buttons: &[Value]) -> Post {
         _ => "3",
     };
     let sign = match notice.event {
-        Event::Recovered => "white_check_mark",
-        Event::Blind => "question",
-        Event::Seen => "eyes",
+        NoticeEvent::Recovered => "white_check_mark",
+        NoticeEvent::Unverifiable => "question",
+        NoticeEvent::Acknowledged => "eyes",
         _ if notice.is_urgent() => "rotating_light",
         _ => "warning",
     };

@@ -13,7 +13,7 @@ use defib_base::clock::Clock;
 use defib_base::subsystem_health::{self, SubsystemHealthReporter};
 use defib_config::{ReceiverConfig, ReceiverKind};
 use defib_engine::time::UnixMs;
-use defib_journal::{Body, Delivered, Journal, NewRecord, Notice, RecordRow, WriteBatch};
+use defib_journal::{DeliveredBody, Journal, NewRecord, NoticeBody, RecordBody, RecordRow, WriteBatch};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -42,7 +42,7 @@ pub(super) struct Outbox {
     journal: Weak<Journal>,
     clock: Clock,
     /// Each with the task that sends its messages.
-    queues: Vec<(ReceiverConfig, mpsc::Sender<Notice>, JoinSet<()>)>,
+    queues: Vec<(ReceiverConfig, mpsc::Sender<NoticeBody>, JoinSet<()>)>,
     /// The names of the clusters.
     watched: Vec<String>,
 }
@@ -67,7 +67,7 @@ impl Outbox {
         &mut self,
         receivers: &[ReceiverConfig],
         rows: &[RecordRow],
-        open: &[Notice],
+        open: &[NoticeBody],
         hub: &Arc<Hub>,
     ) {
         let mut new = Vec::new();
@@ -95,15 +95,15 @@ impl Outbox {
     }
 
     /// Writes messages to the journal, and sends them.
-    pub(super) async fn post(&self, mut notices: Vec<Notice>) {
+    pub(super) async fn post(&self, mut notices: Vec<NoticeBody>) {
         if notices.is_empty() {
             return;
         }
         together::sort(&mut notices);
-        let row = |notice: &Notice| NewRecord {
+        let row = |notice: &NoticeBody| NewRecord {
             at_ms: notice.at_ms,
             cluster: notice.cluster.clone(),
-            body: Body::Notice(notice.clone()),
+            body: RecordBody::Notice(notice.clone()),
         };
         keep(&self.journal, notices.iter().map(row).collect()).await;
         for (to, queue, _) in &self.queues {
@@ -118,7 +118,7 @@ impl Outbox {
 }
 
 /// The messages in the form for this receiver. Alertmanager and PagerDuty keep an alert for each cluster.
-fn sent(to: &ReceiverConfig, notices: Vec<Notice>) -> Vec<Notice> {
+fn sent(to: &ReceiverConfig, notices: Vec<NoticeBody>) -> Vec<NoticeBody> {
     if matches!(to.kind, ReceiverKind::Alertmanager | ReceiverKind::PagerDuty) {
         notices
     } else {
@@ -138,17 +138,17 @@ pub(super) async fn keep(journal: &Weak<Journal>, records: Vec<NewRecord>) -> bo
 }
 
 fn delivered(to: &str, key: &str, clock: Clock) -> NewRecord {
-    let body = Body::Delivered(Delivered { to: to.to_owned(), key: key.to_owned() });
+    let body = RecordBody::Delivered(DeliveredBody { receiver: to.to_owned(), key: key.to_owned() });
     NewRecord { at_ms: clock.now().wall.0, cluster: String::new(), body }
 }
 
 /// The messages that a receiver has not accepted yet; `None` if the receiver is new.
-fn left(rows: &[RecordRow], to: &str) -> Option<Vec<Notice>> {
-    let (mut left, mut known) = (Vec::<Notice>::new(), false);
+fn left(rows: &[RecordRow], to: &str) -> Option<Vec<NoticeBody>> {
+    let (mut left, mut known) = (Vec::<NoticeBody>::new(), false);
     for row in rows {
         match &row.body {
-            Body::Notice(notice) => left.push(notice.clone()),
-            Body::Delivered(one) if one.to == to => {
+            RecordBody::Notice(notice) => left.push(notice.clone()),
+            RecordBody::Delivered(one) if one.receiver == to => {
                 known = true;
                 let taken = left.iter().position(|notice| notice.key == one.key).map_or(0, |at| at + 1);
                 left.drain(..if one.key.is_empty() { left.len() } else { taken });
@@ -160,15 +160,15 @@ fn left(rows: &[RecordRow], to: &str) -> Option<Vec<Notice>> {
 }
 
 /// Identifies the alert of an outage, also after its cluster was renamed.
-fn alert_key(notice: &Notice) -> String {
+fn alert_key(notice: &NoticeBody) -> String {
     format!("{}/{}", notice.original_cluster(), notice.thread)
 }
 
 /// Sends messages in order. Alertmanager gets each alert again and again until it is over.
 async fn deliver(
     to: ReceiverConfig,
-    mut waiting: mpsc::Receiver<Notice>,
-    mut open: BTreeMap<String, Notice>,
+    mut waiting: mpsc::Receiver<NoticeBody>,
+    mut open: BTreeMap<String, NoticeBody>,
     journal: Weak<Journal>,
     clock: Clock,
 ) {
@@ -182,7 +182,7 @@ async fn deliver(
                 let Some(notice) = notice else { return };
                 until_taken(&to, &notice, &net, clock).await;
                 keep(&journal, vec![delivered(&to.name, &notice.key, clock)]).await;
-                if notice.ends() {
+                if notice.ends_thread() {
                     open.remove(&alert_key(&notice));
                 } else if to.kind == ReceiverKind::Alertmanager {
                     open.insert(alert_key(&notice), notice);
@@ -198,7 +198,7 @@ async fn deliver(
 }
 
 /// Sends a message until it is accepted, refused for good, probably delivered, or too old.
-async fn until_taken(to: &ReceiverConfig, notice: &Notice, net: &SubsystemHealthReporter, clock: Clock) {
+async fn until_taken(to: &ReceiverConfig, notice: &NoticeBody, net: &SubsystemHealthReporter, clock: Clock) {
     let (mut wait, mut unfamiliar_answers) = (RETRY_AFTER, 0);
     loop {
         let now = clock.now().wall;
@@ -233,7 +233,7 @@ async fn until_taken(to: &ReceiverConfig, notice: &Notice, net: &SubsystemHealth
 /// Sends a message once. The receiver counts as broken until it accepts one.
 async fn send_once(
     to: &ReceiverConfig,
-    notice: &Notice,
+    notice: &NoticeBody,
     net: &SubsystemHealthReporter,
     now: UnixMs,
 ) -> Result<String, SendError> {

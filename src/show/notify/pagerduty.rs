@@ -3,7 +3,7 @@
 //! An outage is an alert until it is over. Further triggers of an open alert only add to its log, and wake nobody. So a
 //! degraded cluster that fails gets a second, critical alert, and its first alert is resolved.
 
-use defib_journal::{Event, Notice};
+use defib_journal::{NoticeBody, NoticeEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
@@ -13,7 +13,7 @@ use super::text::{Piece, cut, href, pieces};
 
 const SUMMARY_MAX: usize = 1_024;
 
-pub(super) fn posts(notice: &Notice, link: Option<&str>, routing_key: &str) -> Vec<Post> {
+pub(super) fn posts(notice: &NoticeBody, link: Option<&str>, routing_key: &str) -> Vec<Post> {
     // The key without its time names the cluster and the thread, and tells one rehearsal from another.
     let thread = notice.key.rsplit_once('/').map_or(notice.key.as_str(), |(thread, _)| thread);
     let event = |action: &str, critical: bool| {
@@ -22,18 +22,18 @@ pub(super) fn posts(notice: &Notice, link: Option<&str>, routing_key: &str) -> V
     };
     let trigger = || triggered(event("trigger", notice.critical), notice, link);
     let mut events = match notice.event {
-        Event::Recovered => vec![event("resolve", true), event("resolve", false)],
-        Event::Seen => Vec::new(),
+        NoticeEvent::Recovered => vec![event("resolve", true), event("resolve", false)],
+        NoticeEvent::Acknowledged => Vec::new(),
         _ if notice.critical => vec![trigger(), event("resolve", false)],
         _ => vec![trigger()],
     };
-    events.extend((notice.seen.is_some() && !notice.ends()).then(|| event("acknowledge", notice.critical)));
+    events.extend((notice.ack.is_some() && !notice.ends_thread()).then(|| event("acknowledge", notice.critical)));
     events.iter().map(Post::json).collect()
 }
 
-fn triggered(mut event: Value, notice: &Notice, link: Option<&str>) -> Value {
+fn triggered(mut event: Value, notice: &NoticeBody, link: Option<&str>) -> Value {
     let severity = match notice.event {
-        Event::Test => "info",
+        NoticeEvent::Test => "info",
         _ if notice.critical => "critical",
         _ => "warning",
     };

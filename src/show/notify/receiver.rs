@@ -11,7 +11,7 @@ use defib_base::secret::{self, SecretKind};
 use defib_clusters::client::{Trouble, detail};
 use defib_config::{CREDENTIALS_DIR_VAR, ReceiverConfig, ReceiverKind};
 use defib_engine::time::UnixMs;
-use defib_journal::Notice;
+use defib_journal::NoticeBody;
 use thiserror::Error;
 
 use super::answer::{Doubt, doubt};
@@ -156,7 +156,7 @@ impl SendError {
 ///
 /// # Errors
 /// [`SendError`]. The receiver may have accepted the message all the same.
-pub async fn tell(to: &ReceiverConfig, notice: &Notice, now: UnixMs) -> Result<String, SendError> {
+pub async fn tell(to: &ReceiverConfig, notice: &NoticeBody, now: UnixMs) -> Result<String, SendError> {
     let (quiet, link) = (is_quiet(to, notice), seen::link(to, notice));
     let link = link.as_deref();
     let files = Files::of(to).await?;
@@ -180,7 +180,7 @@ pub async fn tell(to: &ReceiverConfig, notice: &Notice, now: UnixMs) -> Result<S
 }
 
 /// The message makes no sound there: it comes in quiet hours, and is not urgent.
-fn is_quiet(to: &ReceiverConfig, notice: &Notice) -> bool {
+fn is_quiet(to: &ReceiverConfig, notice: &NoticeBody) -> bool {
     let quiet = to.quiet_hours.as_ref().is_some_and(|hours| hours.remaining(UnixMs(notice.at_ms)).is_some());
     quiet && !notice.is_urgent()
 }

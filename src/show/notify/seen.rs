@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use defib_base::sanitize::escape_invisible;
 use defib_config::ReceiverConfig;
-use defib_journal::Notice;
+use defib_journal::NoticeBody;
 use ring::hmac::{HMAC_SHA256, Key, sign};
 use ring::rand::SystemRandom;
 use serde::Deserialize;
@@ -44,19 +44,19 @@ pub(super) fn ticket(at_ms: i64, words: &str) -> String {
 }
 
 /// The tickets of these messages as one text, which [`Hub::see`] takes apart.
-pub(super) fn tickets(of: &[Notice]) -> String {
+pub(super) fn tickets(of: &[NoticeBody]) -> String {
     let tickets: BTreeSet<&str> = of.iter().filter_map(offered).collect();
     Vec::from_iter(tickets.into_iter().take(TICKETS_MAX)).join("-")
 }
 
 /// The ticket of a message, while somebody can still take its outage.
-pub(super) fn offered(notice: &Notice) -> Option<&str> {
-    let open = !notice.ends() && notice.seen.is_none() && !notice.ticket.is_empty();
-    open.then_some(&notice.ticket)
+pub(super) fn offered(notice: &NoticeBody) -> Option<&str> {
+    let open = !notice.ends_thread() && notice.ack.is_none() && !notice.ack_token.is_empty();
+    open.then_some(&notice.ack_token)
 }
 
 /// The link with which somebody takes the outage, if a proxy leads to the dashboard.
-pub(super) fn link(to: &ReceiverConfig, notice: &Notice) -> Option<String> {
+pub(super) fn link(to: &ReceiverConfig, notice: &NoticeBody) -> Option<String> {
     Some(format!("https://{}{PATH}{}", to.proxy_host.as_ref()?, offered(notice)?))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The text is a `rich_text` block. Slack takes its elements as they are, and looks for no mention and no link in them.
 
-use defib_journal::Notice;
+use defib_journal::NoticeBody;
 use serde_json::{Value, json};
 
 use super::http::Post;
@@ -12,7 +12,7 @@ use super::text::{Piece, cut, href, pieces};
 /// A header has 150 characters at most.
 const HEADER_MAX: usize = 150;
 
-pub(super) fn post(notice: &Notice, link: Option<&str>) -> Post {
+pub(super) fn post(notice: &NoticeBody, link: Option<&str>) -> Post {
     let words = |text: &str| json!({ "type": "text", "text": text });
     let element = |piece: Piece<'_>| match piece {
         Piece::Words(text) => words(text),

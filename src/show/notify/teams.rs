@@ -3,14 +3,14 @@
 //!
 //! All text is in `TextRun`s, in which Teams reads no Markdown. The card lists no `entities`, so it mentions nobody.
 
-use defib_journal::{Event, Notice};
+use defib_journal::{NoticeBody, NoticeEvent};
 use serde_json::{Value, json};
 
 use super::http::Post;
 use super::seen::LABEL;
 use super::text::{Piece, href, pieces};
 
-pub(super) fn post(notice: &Notice, link: Option<&str>) -> Post {
+pub(super) fn post(notice: &NoticeBody, link: Option<&str>) -> Post {
     let open = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
     let run = |piece: Piece<'_>| match piece {
         Piece::Words(text) => json!({ "type": "TextRun", "text": text }),
@@ -19,7 +19,7 @@ pub(super) fn post(notice: &Notice, link: Option<&str>) -> Post {
     };
     let block = |inlines: Vec<Value>| json!({ "type": "RichTextBlock", "inlines": inlines });
     let colour = match notice.event {
-        Event::Recovered | Event::Test => "Good",
+        NoticeEvent::Recovered | NoticeEvent::Test => "Good",
         _ if notice.is_outage() => "Attention",
         _ => "Warning",
     };

@@ -2,7 +2,7 @@
 //!
 //! Telegram finds mentions, commands and host names in any text but code. So such words are sent as code.
 
-use defib_journal::Notice;
+use defib_journal::NoticeBody;
 use serde_json::json;
 
 use super::http::Post;
@@ -21,7 +21,7 @@ pub(super) fn base(address: &str) -> String {
     format!("{}{query}", place.trim_end_matches('/').trim_end_matches(PATH))
 }
 
-pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>, chat: &str) -> Post {
+pub(super) fn post(notice: &NoticeBody, quiet: bool, link: Option<&str>, chat: &str) -> Post {
     let anchor = |url: &str, text: &str| format!("<a href=\"{}\">{}</a>", html(url), html(text));
     let piece = |piece: Piece<'_>| match piece {
         Piece::Words(text) => text.split(' ').map(word).collect::<Vec<_>>().join(" "),

@@ -5,7 +5,7 @@
 
 use defib_base::sanitize::escape_invisible;
 use defib_base::wall_clock;
-use defib_journal::{Body, Outcome, Seen};
+use defib_journal::{IntentOutcome, NoticeAck, RecordBody};
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use crate::api::{Level, MODEL, State};
@@ -22,13 +22,13 @@ const BACKTICKS_MAX: usize = 12;
 const RUNBOOK: &str = "Runbook: ";
 
 /// The text about this state. `news` are lines of [`news`].
-pub(super) fn of(state: &State, seen: Option<&Seen>, news: &str) -> String {
+pub(super) fn of(state: &State, seen: Option<&NoticeAck>, news: &str) -> String {
     let headline = &state.headline;
     let hurts = headline.state != Level::Well;
     let mut lines: Vec<String> = state.model.then(|| MODEL.to_owned()).into_iter().collect();
     lines.push(defused(&state.sentence()));
     lines.extend(seen.map(|seen| {
-        format!("Seen: by {} at {}. Reminders have stopped.", seen.by, wall_clock::format_time(seen.at_ms))
+        format!("Seen: by {} at {}. Reminders have stopped.", seen.name, wall_clock::format_time(seen.at_ms))
     }));
     lines.extend(headline.affected.iter().map(|affected| format!("Affected: {affected}")));
     lines.extend(state.why().map(|why| format!("Why: {}", defused(&why))));
@@ -45,13 +45,15 @@ pub(super) fn of(state: &State, seen: Option<&Seen>, news: &str) -> String {
 }
 
 /// The line for a row about an action, or about its result.
-pub(super) fn news(body: &Body) -> Option<String> {
+pub(super) fn news(body: &RecordBody) -> Option<String> {
     let text = match body {
-        Body::Outcome(one) if one.outcome() == Some(Outcome::Done) => {
+        RecordBody::Outcome(one) if one.outcome() == Some(IntentOutcome::Done) => {
             format!("Done: defib {} ({}).", did(&one.action), one.run)
         }
-        Body::Outcome(one) => format!("Not known: whether defib {} ({}): {}", did(&one.action), one.run, one.text),
-        Body::Run(one) => format!("Not helped: {}: {}", one.run, one.text),
+        RecordBody::Outcome(one) => {
+            format!("Not known: whether defib {} ({}): {}", did(&one.action), one.run, one.text)
+        }
+        RecordBody::Run(one) => format!("Not helped: {}: {}", one.run, one.text),
         _ => format!("Stopped: {}", line::of(body)?.text),
     };
     Some(one_line(&text, LINE_BYTES_MAX))

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use defib_engine::time::{ClockReading, HumanDuration, UnixMs};
-use defib_journal::body::Named;
-use defib_journal::{Body, Event, Notice};
+use defib_journal::body::FindingRef;
+use defib_journal::{NoticeBody, NoticeEvent, RecordBody};
 
 use super::seen;
 use super::text::{self, TEXT_BYTES_MAX};
@@ -55,7 +55,7 @@ const NEWS_FOR: Ms = 10 * MINUTE;
 #[derive(Clone, Debug, Default)]
 pub struct Thread {
     /// The newest message, and when it was written.
-    last: Option<(Ms, Notice)>,
+    last: Option<(Ms, NoticeBody)>,
     /// When the first message of the current thread was written.
     began: Ms,
     /// How often the thread has reported that the cluster got worse.
@@ -65,21 +65,21 @@ pub struct Thread {
     /// How often it has reported actions.
     acts: u32,
     /// Actions and their results that no message has mentioned, a line each.
-    news: Option<(Event, String)>,
+    news: Option<(NoticeEvent, String)>,
     /// The cluster's state, and since when.
     level: Option<(Level, Ms)>,
     /// The cause, and since when.
-    root: (Option<Named>, Ms),
+    root: (Option<FindingRef>, Ms),
 }
 
 impl Thread {
     /// Applies a row of the journal that was written at `at`, with what the fold makes of it.
-    pub fn take(&mut self, body: &Body, news: Option<News>, at: Ms, now: Ms) {
+    pub fn take(&mut self, body: &RecordBody, news: Option<News>, at: Ms, now: Ms) {
         let event = match (body, news) {
-            (Body::Notice(notice), _) => return self.sent(at, notice),
-            (_, Some(News::Acted)) => Event::Acted,
-            (_, Some(News::Failed)) => Event::Failed,
-            (_, Some(News::NeedsPerson)) => Event::NeedsPerson,
+            (RecordBody::Notice(notice), _) => return self.sent(at, notice),
+            (_, Some(News::Acted)) => NoticeEvent::Acted,
+            (_, Some(News::Failed)) => NoticeEvent::Failed,
+            (_, Some(News::NeedsPerson)) => NoticeEvent::NeedsOperator,
             (_, Some(News::Found { .. }) | None) => return,
         };
         if now - at <= NEWS_FOR
@@ -94,8 +94,8 @@ impl Thread {
     }
 
     /// The newest message, if its thread is not over.
-    pub(super) fn open(&self) -> Option<&Notice> {
-        self.last.as_ref().map(|(_, notice)| notice).filter(|notice| !notice.ends())
+    pub(super) fn open(&self) -> Option<&NoticeBody> {
+        self.last.as_ref().map(|(_, notice)| notice).filter(|notice| !notice.ends_thread())
     }
 
     /// Continues the thread under the cluster's new name.
@@ -107,12 +107,12 @@ impl Thread {
     }
 
     /// The last message of an open thread whose cluster is no longer watched. Nothing else would resolve its alert.
-    pub(super) fn close(&mut self, now: ClockReading) -> Option<Notice> {
+    pub(super) fn close(&mut self, now: ClockReading) -> Option<NoticeBody> {
         let open = self.open()?;
         let cluster = &open.cluster;
-        let notice = Notice {
+        let notice = NoticeBody {
             key: format!("{}/{}/{}", open.original_cluster(), open.thread, now.wall.0),
-            event: Event::Recovered,
+            event: NoticeEvent::Recovered,
             at_ms: now.wall.0,
             state: Level::Unknown.name().to_owned(),
             root: None,
@@ -134,14 +134,14 @@ impl Thread {
     }
 
     /// The message that is due now, or soon for one of the reasons in `joins`. It then counts as sent.
-    pub fn say(&mut self, state: &State, now: ClockReading, joins: &[Event]) -> Option<Notice> {
+    pub fn say(&mut self, state: &State, now: ClockReading, joins: &[NoticeEvent]) -> Option<NoticeBody> {
         let at = Ms::try_from(now.mono.0).unwrap_or(Ms::MAX);
         let level = calm(state.headline.state);
         if self.level.is_none_or(|(known, _)| known != level) {
             self.level = Some((level, at));
         }
         let root = state.root.as_ref();
-        let root = root.map(|root| Named { finding: root.finding.clone(), scope: root.scope.clone() });
+        let root = root.map(|root| FindingRef { finding: root.finding.clone(), scope: root.scope.clone() });
         if self.root.0 != root {
             self.root = (root, at);
         }
@@ -152,50 +152,51 @@ impl Thread {
         Some(notice)
     }
 
-    fn due(&self, state: &State, now: Ms) -> Option<Event> {
+    fn due(&self, state: &State, now: Ms) -> Option<NoticeEvent> {
         let (level, since) = self.level?;
         let open = self.open();
         let known = open.and_then(|notice| Level::named(&notice.state)).map_or(Level::Well, calm);
         let patience = |usual: Ms| usual << (2 * self.worse.saturating_sub(1)).min(6);
         let (event, after) = match level {
-            Level::Well | Level::Risk => (Event::Recovered, patience(STEADY_FOR)),
-            Level::Outage => (Event::Outage, OUTAGE_AFTER),
-            Level::Degraded if known == Level::Outage => (Event::Degraded, patience(STEADY_FOR)),
-            Level::Degraded => (Event::Degraded, patience(DEGRADED_AFTER)),
-            Level::Unknown => (Event::Blind, patience(BLIND_AFTER)),
+            Level::Well | Level::Risk => (NoticeEvent::Recovered, patience(STEADY_FOR)),
+            Level::Outage => (NoticeEvent::Outage, OUTAGE_AFTER),
+            Level::Degraded if known == Level::Outage => (NoticeEvent::Degraded, patience(STEADY_FOR)),
+            Level::Degraded => (NoticeEvent::Degraded, patience(DEGRADED_AFTER)),
+            Level::Unknown => (NoticeEvent::Unverifiable, patience(BLIND_AFTER)),
         };
         let lasts = now - since >= after;
-        let changed = (lasts && known != level && event != Event::Recovered).then_some(event);
+        let changed = (lasts && known != level && event != NoticeEvent::Recovered).then_some(event);
 
         let proposal = state.proposal.as_ref().map(|one| &one.run);
         let proposed =
             proposal.is_some() && self.last.as_ref().is_none_or(|(_, last)| last.proposal.as_ref() != proposal);
         let (root, root_since) = &self.root;
-        let another = |notice: &Notice| root.is_some() && notice.root != *root && now - root_since >= CAUSE_AFTER;
+        let another = |notice: &NoticeBody| root.is_some() && notice.root != *root && now - root_since >= CAUSE_AFTER;
         let hurts = matches!(level, Level::Degraded | Level::Outage);
         let cause = hurts && self.causes < CAUSES_MAX && open.is_some_and(another);
-        let silence = |(at, _): &(Ms, Notice)| now - at >= (at - self.began).clamp(REMIND_AFTER, REMIND_WITHIN);
-        let unseen = open.is_some_and(|notice| notice.seen.is_none());
+        let silence = |(at, _): &(Ms, NoticeBody)| now - at >= (at - self.began).clamp(REMIND_AFTER, REMIND_WITHIN);
+        let unseen = open.is_some_and(|notice| notice.ack.is_none());
         // An outage that has just begun gets its own message, which asks for somebody again.
         let seen = unseen && state.seen.is_some() && (level != Level::Outage || known == level);
         let remind = hurts && unseen && self.last.as_ref().is_some_and(silence);
         let sent_lately = self.last.as_ref().is_some_and(|(at, _)| now - at < ACTS_AFTER << self.acts.min(6));
-        let news = self.news.as_ref().map(|(event, _)| *event).filter(|event| *event != Event::Acted || !sent_lately);
+        let news =
+            self.news.as_ref().map(|(event, _)| *event).filter(|event| *event != NoticeEvent::Acted || !sent_lately);
         let reasons = [
             changed,
             news,
-            proposed.then_some(Event::Proposed),
-            cause.then_some(Event::Cause),
-            seen.then_some(Event::Seen),
-            remind.then_some(Event::Reminder),
+            proposed.then_some(NoticeEvent::Proposed),
+            cause.then_some(NoticeEvent::Cause),
+            seen.then_some(NoticeEvent::Acknowledged),
+            remind.then_some(NoticeEvent::Reminder),
         ];
         // Actions are reported before the end, or together with it.
-        let over = lasts && event == Event::Recovered && open.is_some();
-        reasons.into_iter().flatten().max().or(over.then_some(Event::Recovered))
+        let over = lasts && event == NoticeEvent::Recovered && open.is_some();
+        reasons.into_iter().flatten().max().or(over.then_some(NoticeEvent::Recovered))
     }
 
-    fn write(&self, event: Event, state: &State, at: Ms, wall: UnixMs) -> Notice {
-        let continues = |(last, notice): &&(Ms, Notice)| !notice.ends() || at - last <= SAME_FOR;
+    fn write(&self, event: NoticeEvent, state: &State, at: Ms, wall: UnixMs) -> NoticeBody {
+        let continues = |(last, notice): &&(Ms, NoticeBody)| !notice.ends_thread() || at - last <= SAME_FOR;
         let before = self.last.as_ref().filter(continues).map(|(_, notice)| notice);
         let incident = state.incidents.iter().find(|one| Some(&one.root) == state.root.as_ref());
         let named = || incident.map_or_else(|| "unknown".to_owned(), |one| one.incident.clone());
@@ -207,21 +208,25 @@ impl Thread {
         let proposal = state.proposal.as_ref().map(|one| one.run.clone());
         let between = |from_ms: i64, until_ms: i64| HumanDuration(UnixMs(until_ms).since(UnixMs(from_ms)));
         let level_since_ms = wall.0 - self.level.map_or(0, |(_, since)| at - since);
-        let grave = state.headline.state == Level::Outage || event == Event::NeedsPerson;
+        let grave = state.headline.state == Level::Outage || event == NoticeEvent::NeedsOperator;
         let critical = grave || self.open().is_some_and(|open| open.critical);
         // Who has seen a degraded cluster has not seen its outage.
-        let same = self.open().filter(|open| open.critical == critical && !open.ticket.is_empty());
-        let seen = same.and_then(|open| open.seen.clone().or_else(|| state.seen.clone()));
+        let same = self.open().filter(|open| open.critical == critical && !open.ack_token.is_empty());
+        let seen = same.and_then(|open| open.ack.clone().or_else(|| state.seen.clone()));
         let more = match event {
-            Event::Test | Event::Outage | Event::Degraded | Event::Blind => String::new(),
-            Event::Reminder => format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0)),
-            Event::Cause => ", the cause is known".to_owned(),
-            Event::Acted => ", defib has acted".to_owned(),
-            Event::Seen => format!(", {} has seen it", seen.as_ref().map_or("somebody", |seen| &seen.by)),
-            Event::Failed => ", what defib did has not helped".to_owned(),
-            Event::Proposed => format!(", {} waits for your approval", proposal.as_deref().unwrap_or("a run")),
-            Event::NeedsPerson => ", an operator is needed".to_owned(),
-            Event::Recovered => match outage_since_ms.zip(outage.and_then(|outage| outage.ended_ms)) {
+            NoticeEvent::Test | NoticeEvent::Outage | NoticeEvent::Degraded | NoticeEvent::Unverifiable => {
+                String::new()
+            }
+            NoticeEvent::Reminder => format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0)),
+            NoticeEvent::Cause => ", the cause is known".to_owned(),
+            NoticeEvent::Acted => ", defib has acted".to_owned(),
+            NoticeEvent::Acknowledged => {
+                format!(", {} has seen it", seen.as_ref().map_or("somebody", |seen| &seen.name))
+            }
+            NoticeEvent::Failed => ", what defib did has not helped".to_owned(),
+            NoticeEvent::Proposed => format!(", {} waits for your approval", proposal.as_deref().unwrap_or("a run")),
+            NoticeEvent::NeedsOperator => ", an operator is needed".to_owned(),
+            NoticeEvent::Recovered => match outage_since_ms.zip(outage.and_then(|outage| outage.ended_ms)) {
                 Some((began, ended)) => format!(", recovered after an outage of {}", between(began, ended)),
                 None => format!(", recovered after {}", between(since_ms, level_since_ms)),
             },
@@ -231,7 +236,7 @@ impl Thread {
         // Playing the same rehearsal again gives the same times and incidents, so the key needs the process's name.
         let (rehearsal, run) = if state.model { ("REHEARSAL ", state.process.as_str()) } else { ("", "") };
         let renamed_from = self.open().and_then(|open| open.renamed_from.clone());
-        Notice {
+        NoticeBody {
             key: format!("{run}{}/{thread}/{}", renamed_from.as_ref().unwrap_or(&state.cluster), wall.0),
             event,
             cluster: state.cluster.clone(),
@@ -244,22 +249,22 @@ impl Thread {
             root: self.root.0.clone(),
             proposal,
             title: format!("{rehearsal}{}: {words}", state.cluster),
-            text: text::of(state, seen.as_ref().filter(|_| event != Event::Recovered), news),
-            also: BTreeMap::new(),
+            text: text::of(state, seen.as_ref().filter(|_| event != NoticeEvent::Recovered), news),
+            other_clusters: BTreeMap::new(),
             critical,
-            ticket: same.map_or_else(|| seen::ticket(wall.0, &words), |open| open.ticket.clone()),
-            seen,
+            ack_token: same.map_or_else(|| seen::ticket(wall.0, &words), |open| open.ack_token.clone()),
+            ack: seen,
         }
     }
 
-    fn sent(&mut self, at: Ms, notice: &Notice) {
+    fn sent(&mut self, at: Ms, notice: &NoticeBody) {
         let opens = self.open().is_none();
         if self.last.as_ref().is_none_or(|(_, last)| last.since_ms != notice.since_ms) {
             (self.began, self.worse, self.causes, self.acts) = (at, 0, 0, 0);
         }
-        self.worse += u32::from(opens || matches!(notice.event, Event::Outage | Event::Blind));
-        self.causes += u32::from(notice.event == Event::Cause);
-        self.acts += u32::from(notice.event == Event::Acted);
+        self.worse += u32::from(opens || matches!(notice.event, NoticeEvent::Outage | NoticeEvent::Unverifiable));
+        self.causes += u32::from(notice.event == NoticeEvent::Cause);
+        self.acts += u32::from(notice.event == NoticeEvent::Acted);
         self.news = None;
         self.last = Some((at, notice.clone()));
     }

@@ -1,6 +1,6 @@
 //! Any program that accepts HTTP: the message as signed JSON, with a key that identifies a repeated message.
 
-use defib_journal::Notice;
+use defib_journal::NoticeBody;
 use ring::hmac::{HMAC_SHA256, Key, sign};
 use serde::Serialize;
 
@@ -17,15 +17,15 @@ struct Body<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     seen_link: Option<&'a str>,
     #[serde(flatten)]
-    notice: &'a Notice,
+    notice: &'a NoticeBody,
 }
 
-pub(super) fn body(notice: &Notice, quiet: bool, seen_link: Option<&str>) -> String {
+pub(super) fn body(notice: &NoticeBody, quiet: bool, seen_link: Option<&str>) -> String {
     // Every key is a string, and every value is one of JSON's.
     serde_json::to_string(&Body { version: VERSION, quiet, seen_link, notice }).unwrap_or_default()
 }
 
-pub(super) fn post(notice: &Notice, quiet: bool, link: Option<&str>, secret: Option<&str>) -> Post {
+pub(super) fn post(notice: &NoticeBody, quiet: bool, link: Option<&str>, secret: Option<&str>) -> Post {
     let body = body(notice, quiet, link);
     let mut headers = vec![("content-type", "application/json".to_owned()), ("idempotency-key", notice.key.clone())];
     if let Some(secret) = secret {
@@ -46,7 +46,7 @@ mod tests {
         if !defib_harness::has_program("openssl") {
             return;
         }
-        let notice = Notice { key: "prod/I-1/5".to_owned(), cluster: "prod".to_owned(), ..Notice::default() };
+        let notice = NoticeBody { key: "prod/I-1/5".to_owned(), cluster: "prod".to_owned(), ..NoticeBody::default() };
         let Post { headers, body, .. } = post(&notice, true, None, Some("secret"));
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("body");
@@ -60,7 +60,7 @@ mod tests {
         let read: Value = serde_json::from_str(&body).unwrap();
         assert_eq!((&read["version"], &read["quiet"], &read["cluster"]), (&1.into(), &true.into(), &"prod".into()));
         assert!(
-            !post(&Notice::default(), false, None, None).headers.iter().any(|(name, _)| name.contains("signature"))
+            !post(&NoticeBody::default(), false, None, None).headers.iter().any(|(name, _)| name.contains("signature"))
         );
     }
 }

@@ -61,19 +61,25 @@ impl Cluster {
         };
         let causes = causes(&self.open(), about);
         status.findings.iter_mut().for_each(|one| one.explained_by = causes.direct_causes(&one.key));
-        for (_, one) in self.findings.values().filter(|(_, one)| one.vm.is_some()) {
+        for (_, one) in self.findings.values().filter(|(_, one)| one.vm_id.is_some()) {
             status
                 .node_metrics
                 .entry(one.scope.clone())
-                .and_modify(|own| (own.vm_id, own.busiest_guest_id) = (one.vm, one.neighbour));
+                .and_modify(|own| (own.vm_id, own.busiest_guest_id) = (one.vm_id, one.busiest_guest_id));
         }
         for (_, one) in self.findings.values() {
-            status.node_metrics.entry(one.scope.clone()).and_modify(|own| own.template_vars.extend(one.values.clone()));
+            status
+                .node_metrics
+                .entry(one.scope.clone())
+                .and_modify(|own| own.template_vars.extend(one.template_vars.clone()));
         }
         let shown = self.shown.as_ref().map(|(_, shown)| shown);
         if let Some(shown) = shown {
-            status.flapping_absent =
-                shown.passing.iter().filter_map(|one| restore::key(&one.finding, &one.scope)).collect();
+            status.flapping_absent = shown
+                .flapping_absent
+                .iter()
+                .filter_map(|one| restore::parse_finding_key(&one.finding, &one.scope))
+                .collect();
             status.vip_holder.clone_from(&shown.vip_holder);
             status.route.ready.clone_from(&shown.ready);
         }
@@ -82,10 +88,11 @@ impl Cluster {
         if let Some(shown) = shown.cloned() {
             // An older version did not write who is affected. The findings say it if they give the same state.
             let judged = headline.affected.take().filter(|_| headline.state.name() == shown.state);
-            (headline.affected, headline.sure) = (shown.affected.or(judged), shown.sure);
+            (headline.affected, headline.sure) = (shown.affected.or(judged), shown.confidence);
             headline.state = Level::named(&shown.state).unwrap_or(Level::Unknown);
-            (headline.sentence, headline.since_ms, headline.cause) = (shown.sentence, shown.since_ms, shown.cause);
-            (headline.also, headline.next, state.root) = (shown.also, shown.next, shown.root.as_ref().map(Named::from));
+            (headline.sentence, headline.since_ms, headline.cause) = (shown.summary, shown.since_ms, shown.cause);
+            (headline.also, headline.next, state.root) =
+                (shown.other_causes, shown.next_steps, shown.root.as_ref().map(Named::from));
             headline.changed = shown.changed;
             state.pauses.extend(shown.pauses.into_iter().filter(|one| one.until_ms.is_none_or(|until| until > at_ms)));
         } else if headline.state == Level::Well {
@@ -100,11 +107,15 @@ impl Cluster {
     fn open_incidents(&self) -> Vec<Incident> {
         let mut rows = Vec::from_iter(self.incidents.values());
         rows.sort_by_key(|(_, one)| self.incident_rows.get(&*one.incident)?.first().map(|(row, _)| row.seq));
-        let incident = |(_, one): &super::Row<super::Incident>| {
+        let incident = |(_, one): &super::Row<super::IncidentBody>| {
             Some(Incident {
                 id: one.incident.clone(),
-                root: restore::key(one.root.as_ref()?, one.root_scope.as_ref()?)?,
-                findings: one.findings.iter().filter_map(|named| restore::key(&named.finding, &named.scope)).collect(),
+                root: restore::parse_finding_key(one.root.as_ref()?, one.root_scope.as_ref()?)?,
+                findings: one
+                    .findings
+                    .iter()
+                    .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope))
+                    .collect(),
                 state: IncidentState::Open,
                 opened_at: MonotonicTime(0),
                 open_count: 1,
@@ -116,7 +127,7 @@ impl Cluster {
 
     fn harm(&self) -> Option<Regression> {
         let ([playbook, node], (_, one)) = self.harms.first_key_value()?;
-        let loss = one.before.zip(one.left).map_or(RegressionKind::ApiAvailability, |(before, left)| {
+        let loss = one.voters_before.zip(one.voters_after).map_or(RegressionKind::ApiAvailability, |(before, left)| {
             RegressionKind::Voters { before, remaining: left }
         });
         Some(Regression { run: one.run.clone(), playbook: playbook.clone(), node: node.clone(), loss })
@@ -126,7 +137,7 @@ impl Cluster {
         let (row, one) = self.pause.as_ref().filter(|(_, one)| one.until_ms > Some(at_ms))?;
         Some(ClusterPause {
             kind: PauseKind::Command,
-            by: one.by.clone(),
+            by: one.operator.clone(),
             reason: one.reason.clone().unwrap_or_default(),
             since: UnixMs(row.at_ms),
             until: one.until_ms.map(UnixMs),

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use defib_engine::diagnosis;
 use defib_engine::finding::{NodeLoss, Severity};
-use defib_journal::body::Named;
-use defib_journal::{Bad, JournalError, Reader, RecordRow, Wanted};
+use defib_journal::body::FindingRef;
+use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow, UnreadableRows};
 
 use super::postmortem::BEFORE_MS;
 use crate::past::Past;
@@ -44,7 +44,7 @@ pub struct Around {
     /// on, and only the findings from the time before that.
     pub rows: Vec<RecordRow>,
     /// The rows that could not be read.
-    pub damaged: Bad,
+    pub damaged: UnreadableRows,
     /// There are more than [`ROWS`] rows, and the oldest are left out.
     pub cut: bool,
 }
@@ -54,10 +54,10 @@ pub struct Around {
 /// # Errors
 /// The journal cannot be read.
 pub fn all(
-    reader: &Reader,
+    reader: &JournalReader,
     cluster: Option<&str>,
     nodes: impl Fn(&str) -> Option<usize>,
-) -> Result<(Vec<Known>, Bad), JournalError> {
+) -> Result<(Vec<Known>, UnreadableRows), JournalError> {
     let mut page = reader.recent_records(INCIDENT_ROWS, cluster, &["incident"])?;
     let renames = reader.renames()?;
     if cluster.is_none() {
@@ -70,7 +70,7 @@ pub fn all(
         for (id, rows) in &past.incident_rows {
             let (Some((first, _)), Some((last, _))) = (rows.first(), rows.last()) else { continue };
             let during =
-                stored_names.iter().rev().filter(|stored| stored.after < last.seq && first.seq < stored.before);
+                stored_names.iter().rev().filter(|stored| stored.after_seq < last.seq && first.seq < stored.before_seq);
             all.push(Known {
                 cluster: name.clone(),
                 stored_names: during.map(|stored| stored.name.clone()).collect(),
@@ -84,13 +84,13 @@ pub fn all(
         }
     }
     all.sort_by_key(|one| Reverse(one.seq));
-    Ok((all, page.bad))
+    Ok((all, page.unreadable))
 }
 
 /// An outage is open, or all `nodes` nodes have lost their API server.
-fn is_outage(open: &[Named], nodes: usize) -> bool {
+fn is_outage(open: &[FindingRef], nodes: usize) -> bool {
     let of = |class: Severity| {
-        let is = move |one: &&Named| diagnosis::find_rule(&one.finding).is_some_and(|rule| rule.class == class);
+        let is = move |one: &&FindingRef| diagnosis::find_rule(&one.finding).is_some_and(|rule| rule.class == class);
         open.iter().filter(is).map(|one| one.scope.as_str()).collect::<BTreeSet<_>>()
     };
     !of(Severity::Outage).is_empty() || of(Severity::Degraded(NodeLoss::Api)).len() >= nodes
@@ -100,17 +100,17 @@ fn is_outage(open: &[Named], nodes: usize) -> bool {
 ///
 /// # Errors
 /// The journal cannot be read.
-pub fn around(reader: &Reader, one: &Known) -> Result<Around, JournalError> {
+pub fn around(reader: &JournalReader, one: &Known) -> Result<Around, JournalError> {
     // The first row of an incident is written seconds after its first finding.
     let from_ms = one.first_ms - BEFORE_MS - 60_000;
     let until_ms = one.closed.then_some(one.last_ms + AFTER_MS);
-    let wanted = Wanted { cluster: Some(&one.cluster), own_life: true, ..Wanted::default() };
-    let near = reader.recent(ROWS, &Wanted { since: Some((from_ms, &[])), until_ms, ..wanted })?;
+    let wanted = RecordFilter { cluster: Some(&one.cluster), include_process_records: true, ..RecordFilter::default() };
+    let near = reader.query_records(ROWS, &RecordFilter { since: Some((from_ms, &[])), until_ms, ..wanted })?;
     let cut = near.rows.len() == ROWS;
     let (kinds, since) = (&["finding", "start"], Some((from_ms, &["start"][..])));
-    let earlier = reader.recent(ROWS, &Wanted { kinds, since, until_ms: Some(from_ms), ..wanted })?;
+    let earlier = reader.query_records(ROWS, &RecordFilter { kinds, since, until_ms: Some(from_ms), ..wanted })?;
     let mut rows: Vec<RecordRow> = earlier.rows.into_iter().chain(near.rows).collect();
     rows.sort_by_key(|row| row.seq);
     rows.dedup_by_key(|row| row.seq);
-    Ok(Around { rows, damaged: near.bad, cut })
+    Ok(Around { rows, damaged: near.unreadable, cut })
 }

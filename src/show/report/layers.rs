@@ -5,7 +5,7 @@
 
 use defib_engine::finding::StackLayer;
 use defib_engine::status::{ClusterStatus, Finding};
-use defib_journal::Body;
+use defib_journal::RecordBody;
 
 use crate::api::Level;
 
@@ -30,9 +30,9 @@ pub fn layer(status: &ClusterStatus, layer: StackLayer) -> Level {
 
 /// Every layer's level as a record's body: `{"machine": "well", "etcd": "outage", …}`.
 #[must_use]
-pub fn body(status: &ClusterStatus) -> Body {
+pub fn body(status: &ClusterStatus) -> RecordBody {
     let pair = |one: StackLayer| (one.name().to_owned(), layer(status, one).name().to_owned());
-    Body::Layers(StackLayer::ROWS.into_iter().map(pair).collect())
+    RecordBody::Layers(StackLayer::ROWS.into_iter().map(pair).collect())
 }
 
 #[cfg(test)]
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(at(StackLayer::Apiserver, "cp2").word, "not watched");
         assert_eq!(at(StackLayer::Apiserver, "cp2").level, Level::Unknown);
         assert_eq!(at(StackLayer::Apiserver, "cp3").level, Level::Well);
-        let Body::Layers(levels) = body(&status) else { unreachable!("the layers' own body") };
+        let RecordBody::Layers(levels) = body(&status) else { unreachable!("the layers' own body") };
         assert_eq!(levels["etcd"], "degraded");
         assert_eq!(levels["apiserver"], "unknown");
         assert_eq!(levels["vip"], "well");

@@ -3,8 +3,10 @@
 use std::borrow::Cow;
 
 use defib_base::wall_clock;
-use defib_journal::Body;
-use defib_journal::body::{Change, Command, Decision, Harm, Hold, Order, Reload, Start};
+use defib_journal::RecordBody;
+use defib_journal::body::{
+    BlockerBody, CommandBody, CommandKind, ConditionChange, DecisionBody, HarmBody, ReloadBody, StartBody,
+};
 use serde_json::Value;
 
 use crate::api::Headline;
@@ -26,38 +28,50 @@ impl std::fmt::Display for Line {
 
 /// The line for a record's body. None for states, which the screens show instead, and for delivered messages.
 #[must_use]
-pub fn of(body: &Body) -> Option<Line> {
+pub fn of(body: &RecordBody) -> Option<Line> {
     let (label, text) = match body {
-        Body::Layers(_) | Body::State(_) | Body::Delivered(_) | Body::Heirs(_) => return None,
-        Body::Start(one) => ("start", start(one)),
-        Body::Reload(Reload { by, file, changes, refused: false, .. }) => {
+        RecordBody::Layers(_) | RecordBody::State(_) | RecordBody::Delivered(_) | RecordBody::Successors(_) => {
+            return None;
+        }
+        RecordBody::Start(one) => ("start", start(one)),
+        RecordBody::Reload(ReloadBody { requested_by: by, file, changes, refused: false, .. }) => {
             ("reload", format!("{by} loaded {file}: {}", changes.join("; ")))
         }
-        Body::Reload(Reload { by, file, changes, .. }) => {
+        RecordBody::Reload(ReloadBody { requested_by: by, file, changes, .. }) => {
             ("reload", format!("{by} could not load {file}, so nothing has changed: {}", changes.join("; ")))
         }
-        Body::Ending(one) => ("ending", one.text.clone()),
-        Body::Stop(one) => ("stop", one.text.clone()),
-        Body::Journal(one) => ("journal", one.text.clone()),
-        Body::Finding(one) => ("finding", format!("{} {}: {}", named(&one.finding, &one.scope), one.change, one.text)),
-        Body::Incident(one) => ("incident", format!("{} {}: {}", one.incident, one.state, one.text)),
-        Body::Hold(Hold { playbook, node, check, change: Change::Raised, text, lifts, .. }) => {
-            ("hold", format!("{playbook} {node}: {check}: {text}; {lifts}"))
+        RecordBody::ShuttingDown(one) => ("ending", one.text.clone()),
+        RecordBody::Stop(one) => ("stop", one.text.clone()),
+        RecordBody::LossAcknowledged(one) => ("journal", one.text.clone()),
+        RecordBody::Finding(one) => {
+            ("finding", format!("{} {}: {}", named(&one.finding, &one.scope), one.change, one.text))
         }
-        Body::Hold(one) => ("hold", format!("{} {}: {} lifted", one.playbook, one.node, one.check)),
-        Body::Announced(one) => ("announced", format!("{} {} on {}: {}", one.run, one.playbook, one.node, one.text)),
-        Body::Decision(one) => ("decision", decision(one)),
-        Body::Outcome(one) => ("acted", format!("{} {}: {}: {}", one.run, one.action, one.outcome, one.text)),
-        Body::Run(one) => ("run", format!("{} {}: {}", one.run, one.state, one.text)),
-        Body::Harm(Harm { run, playbook, node, text, acknowledged_by, .. }) => {
+        RecordBody::Incident(one) => ("incident", format!("{} {}: {}", one.incident, one.state, one.text)),
+        RecordBody::Blocker(BlockerBody {
+            playbook,
+            node,
+            check,
+            change: ConditionChange::Raised,
+            text,
+            unblock_condition: lifts,
+            ..
+        }) => ("hold", format!("{playbook} {node}: {check}: {text}; {lifts}")),
+        RecordBody::Blocker(one) => ("hold", format!("{} {}: {} lifted", one.playbook, one.node, one.check)),
+        RecordBody::Announced(one) => {
+            ("announced", format!("{} {} on {}: {}", one.run, one.playbook, one.node, one.text))
+        }
+        RecordBody::Decision(one) => ("decision", decision(one)),
+        RecordBody::Outcome(one) => ("acted", format!("{} {}: {}: {}", one.run, one.action, one.outcome, one.text)),
+        RecordBody::Run(one) => ("run", format!("{} {}: {}", one.run, one.state, one.text)),
+        RecordBody::Harm(HarmBody { run, playbook, node, text, ack_command: acknowledged_by, .. }) => {
             let next = format!("defib does nothing more here until a person has looked, then: {acknowledged_by}");
             ("harm", format!("after {run} ({playbook} on {node}): {text}; {next}"))
         }
-        Body::Command(one) => ("command", command(one)),
-        Body::Changed(one) => ("changed", one.text.clone()),
-        Body::Route(one) => ("route", one.text.clone()),
-        Body::Notice(one) => ("notice", one.title.clone()),
-        Body::Other { kind, body } => {
+        RecordBody::Command(one) => ("command", command(one)),
+        RecordBody::Changed(one) => ("changed", one.text.clone()),
+        RecordBody::Route(one) => ("route", one.text.clone()),
+        RecordBody::Notice(one) => ("notice", one.title.clone()),
+        RecordBody::Other { kind, body } => {
             let text = body.get("text").and_then(Value::as_str).map_or_else(|| body.to_string(), str::to_owned);
             return Some(Line { label: Cow::Owned(kind.clone()), text });
         }
@@ -66,14 +80,14 @@ pub fn of(body: &Body) -> Option<Line> {
 }
 
 /// The clusters, the mode, the allowed playbooks, the journal and the listener. Older records have fewer fields.
-fn start(start: &Start) -> String {
+fn start(start: &StartBody) -> String {
     let watched = match start.clusters.join(", ") {
         clusters if clusters.is_empty() => String::new(),
         clusters => format!(" {clusters}"),
     };
     let model = if start.model { " a MODEL:" } else { "" };
     let mut text = format!("defib {} watches{model}{watched} in mode {}", start.version, start.mode);
-    if let Some(armed) = &start.armed {
+    if let Some(armed) = &start.allowed_playbooks {
         let said = |playbook: &String| match start.unproven.contains(playbook) {
             true => format!("{playbook} (UNPROVEN)"),
             false => playbook.clone(),
@@ -88,7 +102,10 @@ fn start(start: &Start) -> String {
     }
     for (ids, said) in [
         (&start.interrupted, "steps that were under way when the last process ended (they count as used)"),
-        (&start.unended, "runs that had not ended when the last process did (whether they helped is not known)"),
+        (
+            &start.unfinished_runs,
+            "runs that had not ended when the last process did (whether they helped is not known)",
+        ),
     ] {
         if !ids.is_empty() {
             text.push_str(&format!("; {said}: {}", ids.join(", ")));
@@ -101,8 +118,8 @@ fn start(start: &Start) -> String {
 }
 
 /// The line has only the number of checks: the record has each check with its figures.
-fn decision(decision: &Decision) -> String {
-    let Decision { run, incident, playbook, node, by, unproven, passed } = decision;
+fn decision(decision: &DecisionBody) -> String {
+    let DecisionBody { run, incident, playbook, node, operator: by, unproven, passed_checks: passed } = decision;
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
     let by = by.as_ref().map_or(String::new(), |by| format!(", asked for by {by}"));
     let unproven = if *unproven { "; UNPROVEN playbook" } else { "" };
@@ -110,18 +127,18 @@ fn decision(decision: &Decision) -> String {
 }
 
 /// Who gave which command.
-fn command(command: &Command) -> String {
+fn command(command: &CommandBody) -> String {
     let said = |text: &Option<String>| text.clone().unwrap_or_default();
-    let (by, on) = (&command.by, format!("{} on {}", said(&command.playbook), said(&command.node)));
+    let (by, on) = (&command.operator, format!("{} on {}", said(&command.playbook), said(&command.node)));
     match &command.command {
-        Order::Pause => {
+        CommandKind::Pause => {
             let until = command.until_ms.map_or_else(String::new, wall_clock::format_date_time);
             format!("{by} paused until {until}: {}", said(&command.reason))
         }
-        Order::Resume => format!("{by} resumed"),
-        Order::Ack => format!("{by} acknowledged {on}"),
-        Order::Recover => {
-            let past = match (command.waive_for.unwrap_or(false), command.pass_limits.unwrap_or(false)) {
+        CommandKind::Resume => format!("{by} resumed"),
+        CommandKind::Ack => format!("{by} acknowledged {on}"),
+        CommandKind::Recover => {
+            let past = match (command.skip_wait.unwrap_or(false), command.ignore_limits.unwrap_or(false)) {
                 (true, true) => ", without waiting and past the limits",
                 (true, false) => ", without waiting",
                 (false, true) => ", past the limits",
@@ -129,7 +146,7 @@ fn command(command: &Command) -> String {
             };
             format!("{by} asked for {} {on}{past}", said(&command.run))
         }
-        Order::Other(word) => format!("{by}: {word}"),
+        CommandKind::Other(word) => format!("{by}: {word}"),
     }
 }
 
@@ -155,7 +172,7 @@ mod tests {
     use super::*;
 
     fn told(kind: &str, body: &Value) -> String {
-        of(&Body::read(kind, body)).unwrap().text
+        of(&RecordBody::from_columns(kind, body)).unwrap().text
     }
 
     #[test]
@@ -209,13 +226,13 @@ mod tests {
         assert_eq!(said(recover), "root asked for R-2 restart-kubelet on cp2, past the limits");
         assert_eq!(said(json!({"command": "adopt", "by": "root"})), "root: adopt");
         let announced = json!({"run": "R-3", "playbook": "reboot", "node": "cp1", "text": "starts in 1m"});
-        let line = of(&Body::read("announced", &announced)).unwrap().to_string();
+        let line = of(&RecordBody::from_columns("announced", &announced)).unwrap().to_string();
         assert_eq!(line, "announced R-3 reboot on cp1: starts in 1m");
     }
 
     #[test]
     fn what_a_later_program_wrote_is_shown() {
-        let line = |body: Value| of(&Body::read("notified", &body)).unwrap().to_string();
+        let line = |body: Value| of(&RecordBody::from_columns("notified", &body)).unwrap().to_string();
         assert_eq!(line(json!({"to": "ops", "text": "ops was told of I-7"})), "notified  ops was told of I-7");
         assert_eq!(line(json!({"to": "ops"})), r#"notified  {"to":"ops"}"#);
     }

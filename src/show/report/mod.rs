@@ -21,7 +21,7 @@ use std::ops::RangeInclusive;
 
 use defib_engine::diagnosis;
 use defib_engine::finding::{Severity, StackLayer};
-use defib_journal::{Body, RecordRow};
+use defib_journal::{RecordBody, RecordRow};
 
 use crate::api::{self, Level};
 
@@ -34,7 +34,7 @@ fn as_cause(finding: &str, title: String) -> String {
 /// are those of one cluster, and `time` is in Unix milliseconds.
 fn affected(rows: &[RecordRow], time: RangeInclusive<i64>) -> Option<(&str, i64)> {
     let states =
-        rows.iter().filter_map(|row| if let Body::State(shown) = &row.body { Some((row, shown)) } else { None });
+        rows.iter().filter_map(|row| if let RecordBody::State(shown) = &row.body { Some((row, shown)) } else { None });
     let mut states = states.filter(|(row, _)| time.contains(&row.at_ms)).peekable();
     let mut lasted = BTreeMap::new();
     while let Some((row, shown)) = states.next() {

@@ -38,7 +38,7 @@ impl State {
         self.doing(defib, page);
         if let Some(seen) = &self.seen {
             page.hanging(
-                &labelled("seen", &format!("by {} at {}", seen.by, wall_clock::format_time(seen.at_ms)), defib),
+                &labelled("seen", &format!("by {} at {}", seen.name, wall_clock::format_time(seen.at_ms)), defib),
                 TEXT_AT,
             );
         }

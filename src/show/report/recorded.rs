@@ -12,7 +12,7 @@ use defib_engine::finding::StackLayer;
 use defib_engine::pause::PauseKind;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime};
-use defib_journal::{Body, NewRecord, body};
+use defib_journal::{NewRecord, RecordBody, body};
 
 use crate::api::{self, About, Frame, Named};
 use crate::hub::Settled;
@@ -41,7 +41,7 @@ pub struct StateRows {
 struct Last {
     /// The status at the last change.
     status: Option<ClusterStatus>,
-    written: Option<body::State>,
+    written: Option<body::StateBody>,
     /// When the rows so far would have been written at the lasting rate.
     paid_at: MonotonicTime,
 }
@@ -84,7 +84,11 @@ impl StateRows {
             let row = row(watched.about(settled.mode), status);
             if written.as_ref() != Some(&row) {
                 (*written, *paid_at) = (Some(row.clone()), now.mono.max(*paid_at) + EVERY);
-                rows.push(NewRecord { at_ms: now.wall.0, cluster: name.clone(), body: Body::State(Box::new(row)) });
+                rows.push(NewRecord {
+                    at_ms: now.wall.0,
+                    cluster: name.clone(),
+                    body: RecordBody::State(Box::new(row)),
+                });
             }
             false
         });
@@ -149,12 +153,12 @@ fn same(one: &ClusterStatus, other: &ClusterStatus) -> bool {
         && machines(one).eq(machines(other))
 }
 
-fn row(about: About<'_>, status: &ClusterStatus) -> body::State {
+fn row(about: About<'_>, status: &ClusterStatus) -> body::StateBody {
     let playbooks = api::state(Frame::of(about, status.now), Some(status)).playbooks();
     // What defib does is over when the process ends, so the steps for people must not count on it.
     let idle = ClusterStatus { run: None, decisions: Vec::new(), ..status.clone() };
     let state = api::state(Frame::of(about, status.now), Some(&idle));
-    let named = |key: &Named| body::Named { finding: key.finding.clone(), scope: key.scope.clone() };
+    let named = |key: &Named| body::FindingRef { finding: key.finding.clone(), scope: key.scope.clone() };
     let cell = |layer: StackLayer, scope: &str| {
         let cell = state.cell(layer, scope);
         (scope.to_owned(), (cell.level.name().to_owned(), cell.word))
@@ -162,23 +166,23 @@ fn row(about: About<'_>, status: &ClusterStatus) -> body::State {
     let of_nodes = |layer: StackLayer| (layer, state.nodes.iter().map(|node| cell(layer, node)).collect());
     let vip = (StackLayer::Vip, BTreeMap::from([cell(StackLayer::Vip, "cluster")]));
     let cells = state.layers().into_iter().map(of_nodes).chain([vip]);
-    body::State {
+    body::StateBody {
         state: state.headline.state.name().to_owned(),
         incident: status.worst_incident().map(|one| one.id.clone()),
         root: state.root.as_ref().map(named),
         effects: state.effects().iter().map(named).collect(),
-        passing: status.flapping_absent.iter().map(|key| named(&key.into())).collect(),
+        flapping_absent: status.flapping_absent.iter().map(|key| named(&key.into())).collect(),
         cells: cells.map(|(layer, cells)| (layer.name().to_owned(), cells)).collect(),
         unchecked: state.unchecked(),
         workers: state.unsteady_workers(),
-        sentence: state.headline.sentence,
+        summary: state.headline.sentence,
         since_ms: state.headline.since_ms,
         cause: state.headline.cause,
         changed: state.headline.changed,
-        sure: state.headline.sure,
+        confidence: state.headline.sure,
         affected: state.headline.affected,
-        also: state.headline.also,
-        next: state.headline.next,
+        other_causes: state.headline.also,
+        next_steps: state.headline.next,
         vip_holder: state.vip_holder,
         ready: state.route.ready,
         playbooks,
@@ -262,6 +266,6 @@ mod tests {
             rows.extend(states.due(&settled, now));
         }
         assert!((720..=720 + BURST as usize + 3).contains(&rows.len()), "{}", rows.len());
-        assert!(matches!(&rows.last().unwrap().body, Body::State(last) if last.state == "unknown"));
+        assert!(matches!(&rows.last().unwrap().body, RecordBody::State(last) if last.state == "unknown"));
     }
 }

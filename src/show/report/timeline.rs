@@ -13,8 +13,8 @@ use defib_engine::diagnosis;
 use defib_engine::finding::{Severity, StackLayer};
 use defib_engine::record::{IncidentState, RunOutcome};
 use defib_engine::time::{HumanDuration, UnixMs};
-use defib_journal::body::{Change, Decision, Hold, Run};
-use defib_journal::{Body, NewRecord, RecordRow};
+use defib_journal::body::{BlockerBody, ConditionChange, DecisionBody, RunBody};
+use defib_journal::{NewRecord, RecordBody, RecordRow};
 
 use crate::past::{News, Past, Stamp};
 use crate::report::{line, titled};
@@ -189,19 +189,19 @@ impl Timeline {
         self.take(row.into(), &row.cluster, &row.body);
     }
 
-    fn take(&mut self, row: Stamp, cluster: &str, body: &Body) {
+    fn take(&mut self, row: Stamp, cluster: &str, body: &RecordBody) {
         let (at, news) = (UnixMs(row.at_ms), self.past.follow(row, cluster, body));
         match body {
             // Advice does not belong to an outage.
-            Body::Finding(one)
+            RecordBody::Finding(one)
                 if diagnosis::find_rule(&one.finding).is_some_and(|rule| rule.class == Severity::Advice) =>
             {
                 self.left_out += 1;
             }
-            Body::Finding(one) if matches!(news, Some(News::Found { .. })) => {
-                self.found(at, &one.finding, &one.scope, one.passes)
+            RecordBody::Finding(one) if matches!(news, Some(News::Found { .. })) => {
+                self.found(at, &one.finding, &one.scope, one.flapping)
             }
-            Body::Incident(one) if !one.is(IncidentState::Closed) => {
+            RecordBody::Incident(one) if !one.has_state(IncidentState::Closed) => {
                 // A root that is only the symptom, or explains nothing, gets the sentence of an ordinary finding.
                 if let (Some(root), Some(scope)) = (&one.root, &one.root_scope)
                     && one.findings.iter().any(|other| other.finding != *root)
@@ -210,13 +210,13 @@ impl Timeline {
                     self.cause(at, root, scope);
                 }
             }
-            Body::Start(_) => {}
+            RecordBody::Start(_) => {}
             // A report has changes in its own words, with the suspects.
-            Body::Changed(one) if one.sort == "workloads" && self.row.is_none() => {
+            RecordBody::Changed(one) if one.kind == "workloads" && self.row.is_none() => {
                 self.say(at, format!("sees a change: {}", one.text))
             }
-            Body::Hold(one) if self.only_forbidden(at, cluster, one) => {}
-            Body::Hold(one) if one.change == Change::Raised => {
+            RecordBody::Blocker(one) if self.only_forbidden(at, cluster, one) => {}
+            RecordBody::Blocker(one) if one.change == ConditionChange::Raised => {
                 let text = if self.holds {
                     format!("cannot run {} on {}: {}", one.playbook, one.node, one.text)
                 } else {
@@ -226,11 +226,13 @@ impl Timeline {
                     self.holds || EXPLAINING.contains(&one.check.as_str()) && self.known.insert(one.check.clone());
                 self.unless_known(first, at, text);
             }
-            Body::Announced(one) => self.say(at, format!("announces {} on {}: {}", one.playbook, one.node, one.text)),
-            Body::Decision(one) => self.decision(at, one),
-            Body::Run(one) => self.end(at, one),
-            Body::Harm(one) => self.say(at, format!("stops acting here, for things got worse: {}", one.text)),
-            Body::Route(one) => {
+            RecordBody::Announced(one) => {
+                self.say(at, format!("announces {} on {}: {}", one.playbook, one.node, one.text))
+            }
+            RecordBody::Decision(one) => self.decision(at, one),
+            RecordBody::Run(one) => self.end(at, one),
+            RecordBody::Harm(one) => self.say(at, format!("stops acting here, for things got worse: {}", one.text)),
+            RecordBody::Route(one) => {
                 let text = match one.ready.first().filter(|_| one.direct) {
                     Some(node) => format!("sees that the API works at {node}, though not at the VIP"),
                     None => "sees that the API has worked at the VIP for 30s".to_owned(),
@@ -240,7 +242,7 @@ impl Timeline {
                 self.led += u8::from(first);
                 self.unless_known(first, at, text);
             }
-            Body::Command(_) => {
+            RecordBody::Command(_) => {
                 let text = line::of(body).map_or_else(String::new, |line| line.text);
                 self.push(at, What::Said("people", text));
             }
@@ -297,8 +299,8 @@ impl Timeline {
         self.waiting.push(Waiting { at, what: What::Cause(which, finding.to_owned(), nodes), rows });
     }
 
-    fn decision(&mut self, at: UnixMs, one: &Decision) {
-        let Decision { playbook, node, passed, .. } = one;
+    fn decision(&mut self, at: UnixMs, one: &DecisionBody) {
+        let DecisionBody { playbook, node, passed_checks: passed, .. } = one;
         if !self.harmless.contains(playbook) {
             self.known.insert(one.run.clone());
             // A guard that let defib act once needs no explanation later.
@@ -310,8 +312,8 @@ impl Timeline {
         }
     }
 
-    fn end(&mut self, at: UnixMs, one: &Run) {
-        let text = match one.end() {
+    fn end(&mut self, at: UnixMs, one: &RunBody) {
+        let text = match one.outcome() {
             Some(RunOutcome::Recovered) => format!("sees that it worked: {}", one.text),
             Some(RunOutcome::PartiallyRecovered) => format!("sees that it helped, but not enough: {}", one.text),
             Some(RunOutcome::InstructionsIssued) => return,
@@ -323,8 +325,8 @@ impl Timeline {
 
     /// Whether a playbook lacks only a permission, and would otherwise run now. The story says so once. The sentence
     /// waits, because another row of the same time may add a block.
-    fn only_forbidden(&mut self, at: UnixMs, cluster: &str, one: &Hold) -> bool {
-        let Hold { playbook, node, .. } = one;
+    fn only_forbidden(&mut self, at: UnixMs, cluster: &str, one: &BlockerBody) -> bool {
+        let BlockerBody { playbook, node, .. } = one;
         if self.harmless.contains(playbook) {
             return false;
         }
@@ -410,7 +412,7 @@ mod tests {
     }
 
     fn record(at: i64, kind: &str, body: Value) -> NewRecord {
-        NewRecord { at_ms: at, cluster: "prod".to_owned(), body: Body::read(kind, &body) }
+        NewRecord { at_ms: at, cluster: "prod".to_owned(), body: RecordBody::from_columns(kind, &body) }
     }
 
     #[test]

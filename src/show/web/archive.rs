@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use defib_journal::{Day, JournalError, Reader};
+use defib_journal::{DailyUptime, JournalError, JournalReader};
 
 use crate::api::{Postmortem, Watched};
 use crate::hub::Settled;
@@ -16,7 +16,7 @@ pub(super) const DAYS: i64 = 30;
 pub(super) const DAY_MS: i64 = 86_400_000;
 
 /// The days of a cluster that a page shows at this time, the oldest first. A day that defib did not watch is missing.
-pub(super) fn days(reader: &Reader, cluster: &str, now_ms: i64) -> Result<Vec<Day>, JournalError> {
+pub(super) fn days(reader: &JournalReader, cluster: &str, now_ms: i64) -> Result<Vec<DailyUptime>, JournalError> {
     let today = now_ms.div_euclid(DAY_MS);
     let mut days = reader.days(cluster, today - DAYS + 1)?;
     // A clock that was set back has left days in the future.
@@ -25,13 +25,13 @@ pub(super) fn days(reader: &Reader, cluster: &str, now_ms: i64) -> Result<Vec<Da
 }
 
 /// The incidents of a cluster, the newest first.
-pub(super) fn incidents(reader: &Reader, watched: &Watched) -> Result<Vec<Known>, JournalError> {
+pub(super) fn incidents(reader: &JournalReader, watched: &Watched) -> Result<Vec<Known>, JournalError> {
     Ok(incidents::all(reader, Some(&watched.name), |_| Some(watched.nodes.len()))?.0)
 }
 
 /// The report that `defib report` writes at this time.
 pub(super) fn report(
-    reader: &Reader,
+    reader: &JournalReader,
     (watched, settled): (&Watched, &Settled),
     one: &Known,
     now_ms: i64,
@@ -68,7 +68,7 @@ impl LastOutages {
     /// The report of the newest incident with an outage; none if the journal has none.
     pub(super) fn of(
         &self,
-        reader: &Reader,
+        reader: &JournalReader,
         (watched, settled): (&Watched, &Settled),
         now_ms: i64,
     ) -> Result<Report, JournalError> {

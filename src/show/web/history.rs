@@ -2,7 +2,7 @@
 //! healthy. Left out: drawing (`page::strips`).
 
 use defib_engine::finding::StackLayer;
-use defib_journal::{Body, Outcome, RecordRow};
+use defib_journal::{IntentOutcome, RecordBody, RecordRow};
 
 use crate::api::Level;
 use crate::past::Past;
@@ -94,7 +94,7 @@ pub(super) fn of_layer(layer: StackLayer, rows: &[RecordRow], from_ms: i64, now_
 /// When actions ended, Unix milliseconds, within the window. Withdrawn actions are not included.
 pub(super) fn actions(rows: &[RecordRow], from_ms: i64) -> Vec<(i64, String)> {
     let acted = |row: &RecordRow| match &row.body {
-        Body::Outcome(one) if one.outcome() != Some(Outcome::Withdrawn) => {
+        RecordBody::Outcome(one) if one.outcome() != Some(IntentOutcome::Withdrawn) => {
             Some((row.at_ms, format!("{} {}", one.action, one.outcome)))
         }
         _ => None,
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     fn row(at_ms: i64, kind: &str, body: Value) -> RecordRow {
-        RecordRow::read(at_ms, at_ms, "prod", kind, body)
+        RecordRow::from_columns(at_ms, at_ms, "prod", kind, body)
     }
 
     fn shown(rows: &[RecordRow], from_ms: i64, now_ms: i64) -> Vec<(i64, i64, Option<Level>)> {

@@ -66,7 +66,7 @@ async fn answer(hub: &Hub, head: &Parts, body: Incoming) -> Answer {
         p { "Since " (wall_clock::format_date_time(seen.at_ms)) ". Reminders about this outage have stopped." }
         p { a href="/" { "Open the dashboard" } }
     };
-    page(StatusCode::OK, &format!("{} has seen the outage of {clusters}", seen.by), &said)
+    page(StatusCode::OK, &format!("{} has seen the outage of {clusters}", seen.name), &said)
 }
 
 fn page(status: StatusCode, title: &str, main: &Markup) -> Answer {

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use defib_base::sanitize;
 use defib_engine::command::{CommandReply, OperatorAction, RecoveryRequest};
-use defib_journal::{JournalError, Reader, RecordRow, Wanted};
+use defib_journal::{JournalError, JournalReader, RecordFilter, RecordRow};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, SET_COOKIE};
@@ -176,7 +176,7 @@ impl Site {
     /// The last days of every cluster, as far as the journal can be read.
     fn days(&self) -> Days {
         let (settled, now_ms) = (self.hub.settled(), self.age().as_of_ms);
-        let reader = Reader::open(&self.journal).ok().filter(|_| settled.watched.len() <= WITH_DAYS_MAX);
+        let reader = JournalReader::open(&self.journal).ok().filter(|_| settled.watched.len() <= WITH_DAYS_MAX);
         let days = |one: &Watched| Some((one.name.clone(), archive::days(reader.as_ref()?, &one.name, now_ms).ok()?));
         settled.watched.iter().filter_map(days).collect()
     }
@@ -185,7 +185,7 @@ impl Site {
     fn incident(&self, name: &str, id: &str, markdown: bool) -> Answer {
         let (settled, age) = (self.hub.settled(), self.age());
         let Some(watched) = settled.watched.iter().find(|watched| watched.name == name) else { return self.missing() };
-        let read = Reader::open(&self.journal).and_then(|reader| {
+        let read = JournalReader::open(&self.journal).and_then(|reader| {
             let all = archive::incidents(&reader, watched)?;
             let Some(one) = all.iter().find(|one| one.id.eq_ignore_ascii_case(id)) else { return Ok(None) };
             Ok(archive::report(&reader, (watched, &settled), one, age.as_of_ms)?.map(|report| (report, all)))
@@ -218,7 +218,7 @@ impl Site {
 
     /// What the page of a cluster that people can use shows of its past.
     fn quiet(&self, watched: &Watched, settled: &Settled) -> Result<Quiet, JournalError> {
-        let (reader, now_ms) = (Reader::open(&self.journal)?, self.age().as_of_ms);
+        let (reader, now_ms) = (JournalReader::open(&self.journal)?, self.age().as_of_ms);
         let last_outage = self.last_outages.of(&reader, (watched, settled), now_ms)?;
         Ok(Quiet { days: archive::days(&reader, &watched.name, now_ms)?, last_outage })
     }
@@ -401,12 +401,12 @@ impl Site {
     /// The rows for the strips and the timeline, and no others.
     fn rows(&self, cluster: &str, window: Window) -> Rows {
         let since_ms = self.hub.clock().now().wall.0.saturating_sub(window.millis());
-        let reader = Reader::open(&self.journal).map_err(|error| error.to_string())?;
-        let wanted = Wanted { cluster: Some(cluster), own_life: true, ..Wanted::default() };
-        let read = |limit, wanted| reader.recent(limit, &wanted).map_err(|error| error.to_string());
+        let reader = JournalReader::open(&self.journal).map_err(|error| error.to_string())?;
+        let wanted = RecordFilter { cluster: Some(cluster), include_process_records: true, ..RecordFilter::default() };
+        let read = |limit, wanted| reader.query_records(limit, &wanted).map_err(|error| error.to_string());
         let since = Some((since_ms, history::STATES));
-        let strips = read(ROWS_MAX, Wanted { kinds: &history::KINDS, since, ..wanted })?.rows;
-        let records = read(RECORDS_MAX, Wanted { kinds: &TIMELINE, ..wanted })?.rows;
+        let strips = read(ROWS_MAX, RecordFilter { kinds: &history::KINDS, since, ..wanted })?.rows;
+        let records = read(RECORDS_MAX, RecordFilter { kinds: &TIMELINE, ..wanted })?.rows;
         Ok((strips, records))
     }
 

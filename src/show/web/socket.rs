@@ -115,7 +115,7 @@ impl Socket {
     /// Binds anew if the file is gone. A file of another process stays, and so does a folder that is not ours any more.
     fn again(&mut self) -> Option<UnixListener> {
         let folder = self.path.parent().filter(|_| matches!(self.path.try_exists(), Ok(false)))?;
-        if journal::holder(folder) != Some(std::process::id()) {
+        if journal::writer_pid(folder) != Some(std::process::id()) {
             return None;
         }
         // The old listener keeps its inode until now, so the new file has another one, and is not removed with it.

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use defib::journal::Reader;
-use defib::journal::body::{Body, Change, Finding};
+use defib::journal::JournalReader;
+use defib::journal::body::{ConditionChange, FindingBody, RecordBody};
 use defib_lab::Lab;
 use defib_lab::layout::{API_PORT, GATEWAY, Layout, Node, VIP};
 use nix::sys::signal::{Signal, kill};
@@ -135,7 +135,7 @@ pub(crate) struct Event {
 
 /// The findings of a journal, in their order.
 pub(crate) struct Findings {
-    reader: Reader,
+    reader: JournalReader,
     last: i64,
     open: BTreeSet<(String, String)>,
     direct: bool,
@@ -150,7 +150,7 @@ impl Findings {
     pub(crate) fn await_journal(folder: &Path, daemon: &mut Daemon) -> Result<Self, Trouble> {
         let reader = wait("defib's journal", START_DEADLINE, LOOK_EVERY, || {
             daemon.check()?;
-            Ok(Reader::open(folder).ok())
+            Ok(JournalReader::open(folder).ok())
         })?;
         Ok(Self { reader, last: 0, open: BTreeSet::new(), direct: false, times: BTreeMap::new(), tired: false })
     }
@@ -163,7 +163,7 @@ impl Findings {
         for row in page.rows.into_iter().rev().filter(|row| row.seq > seen) {
             self.last = row.seq;
             let event = match row.body {
-                Body::Route(route) => {
+                RecordBody::Route(route) => {
                     // A route that stays direct is written again when the order of the API servers changes.
                     if route.direct != std::mem::replace(&mut self.direct, route.direct) {
                         let (name, scope) = (row.kind, "cluster".to_owned());
@@ -171,11 +171,11 @@ impl Findings {
                     }
                     continue;
                 }
-                Body::Finding(Finding { finding: name, scope, change, passes, .. }) => {
+                RecordBody::Finding(FindingBody { finding: name, scope, change, flapping: passes, .. }) => {
                     let times = self.times.entry((name.clone(), scope.clone())).or_default();
-                    *times += usize::from(change == Change::Raised);
+                    *times += usize::from(change == ConditionChange::Raised);
                     self.tired |= passes || *times >= RETURNS;
-                    Event { at_ms: row.at_ms, name, scope, raised: change == Change::Raised }
+                    Event { at_ms: row.at_ms, name, scope, raised: change == ConditionChange::Raised }
                 }
                 _ => continue,
             };

@@ -124,9 +124,10 @@ fn an_unfamiliar_answer_ends_the_retries_and_the_receiver_stays_reported() {
     *inbox.says.lock().unwrap() = Some("thanks");
     let _daemon = stage.daemon();
     let is_settled = || {
-        let rows = defib::journal::Reader::open(&stage.journal()).unwrap().recent_records(9, None, &["delivered"]);
+        let rows =
+            defib::journal::JournalReader::open(&stage.journal()).unwrap().recent_records(9, None, &["delivered"]);
         let mut bodies = rows.unwrap().rows.into_iter().map(|row| row.body);
-        bodies.any(|body| matches!(body, defib::journal::Body::Delivered(delivered) if !delivered.key.is_empty()))
+        bodies.any(|body| matches!(body, defib::journal::RecordBody::Delivered(delivered) if !delivered.key.is_empty()))
     };
     await_that("the message is given up", is_settled);
     let sent = inbox.of("/hook");

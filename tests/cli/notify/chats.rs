@@ -1,6 +1,6 @@
 //! People are told where they already are: in their chat, by their pager, and through any program.
 
-use defib::journal::{Event, Notice, Seen};
+use defib::journal::{NoticeAck, NoticeBody, NoticeEvent};
 use serde_json::{Value, json};
 
 use super::services::{NAMES, SECRET, Services, WAIT_S, answer};
@@ -8,7 +8,7 @@ use super::{Sent, Stage, await_that, now};
 use crate::read;
 
 /// Sends a message to every receiver of the stage.
-fn tell(stage: &Stage, notice: &Notice) {
+fn tell(stage: &Stage, notice: &NoticeBody) {
     let config = defib::config::load_config_without_clusters(&stage.path("defib.yaml")).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     for to in &config.receivers {
@@ -46,7 +46,10 @@ fn the_longest_and_oddest_message_is_taken_and_one_step_further_is_refused() {
         [odd.to_owned(), "*".repeat(3_000), "😀".repeat(750), "You: `a` b `c`\n".repeat(100), "<&>".repeat(1_000)]
     {
         let (title, ticket) = (format!("{}: <Outage>", "é".repeat(1_100)), "ab".repeat(12));
-        tell(&stage, &Notice { title, text, ticket, event: Event::Outage, ..Notice::default() });
+        tell(
+            &stage,
+            &NoticeBody { title, text, ack_token: ticket, event: NoticeEvent::Outage, ..NoticeBody::default() },
+        );
     }
     for (name, place, wrong) in [
         ("slack", "/blocks/0/text/text", json!("x".repeat(151))),
@@ -83,18 +86,18 @@ fn pagerduty_wakes_people_again_when_a_degraded_cluster_fails() {
     let (stage, services) = (Stage::new(), Services::start(false));
     stage.configure(&services.configure(&stage));
     let mut at_ms = 0;
-    let mut after = |event: Event, critical: bool, seen: bool| {
+    let mut after = |event: NoticeEvent, critical: bool, seen: bool| {
         at_ms += 1;
-        let (key, seen) = (format!("prod/I-1/{at_ms}"), seen.then(Seen::default));
+        let (key, seen) = (format!("prod/I-1/{at_ms}"), seen.then(NoticeAck::default));
         let (title, text) = ("prod".to_owned(), "Why: a".to_owned());
-        tell(&stage, &Notice { key, event, critical, seen, title, text, at_ms, ..Notice::default() });
+        tell(&stage, &NoticeBody { key, event, critical, ack: seen, title, text, at_ms, ..NoticeBody::default() });
         services.alerts()
     };
-    assert_eq!(after(Event::Degraded, false, false), ["warning triggered"]);
-    assert_eq!(after(Event::Seen, false, true), ["warning acknowledged"]);
-    assert_eq!(after(Event::Outage, true, false), ["warning resolved", "critical triggered"]);
-    assert_eq!(after(Event::Degraded, true, true), ["warning resolved", "critical acknowledged"]);
-    assert_eq!(after(Event::Recovered, true, true), ["warning resolved", "critical resolved"]);
+    assert_eq!(after(NoticeEvent::Degraded, false, false), ["warning triggered"]);
+    assert_eq!(after(NoticeEvent::Acknowledged, false, true), ["warning acknowledged"]);
+    assert_eq!(after(NoticeEvent::Outage, true, false), ["warning resolved", "critical triggered"]);
+    assert_eq!(after(NoticeEvent::Degraded, true, true), ["warning resolved", "critical acknowledged"]);
+    assert_eq!(after(NoticeEvent::Recovered, true, true), ["warning resolved", "critical resolved"]);
 }
 
 #[test]
@@ -148,7 +151,7 @@ fn a_runbook_with_letters_outside_ascii_is_a_link_at_every_service() {
     let (stage, services) = (Stage::new(), Services::start(false));
     stage.configure(&services.configure(&stage));
     let (title, text) = ("prod: Outage".to_owned(), "Runbook: https://wiki.example/Ausfälle?a=%20".to_owned());
-    tell(&stage, &Notice { title, text, event: Event::Outage, ..Notice::default() });
+    tell(&stage, &NoticeBody { title, text, event: NoticeEvent::Outage, ..NoticeBody::default() });
     for name in NAMES {
         let body = &services.taken(name)[0];
         assert!(body.contains("https://wiki.example/Ausf%C3%A4lle?a=%20"), "{name}: {body}");

@@ -5,11 +5,11 @@ use serde_json::json;
 use super::*;
 
 fn notice(key: &str) -> RecordRow {
-    RecordRow::read(0, 0, "prod", "notice", json!({ "key": key }))
+    RecordRow::from_columns(0, 0, "prod", "notice", json!({ "key": key }))
 }
 
 fn has(to: &str, key: &str) -> RecordRow {
-    RecordRow::read(0, 0, "", "delivered", json!({ "to": to, "key": key }))
+    RecordRow::from_columns(0, 0, "", "delivered", json!({ "to": to, "key": key }))
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use defib_engine::action::ActionClass;
 use defib_engine::maintenance::MaintenanceWindow;
-use defib_journal::Event;
+use defib_journal::NoticeEvent;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
 
@@ -26,7 +26,7 @@ async fn told(address: &str, ca: Option<&str>) -> Result<String, SendError> {
         ca_file: ca.map(|pem| file("ca", pem)),
         ..ReceiverConfig::default()
     };
-    tell(&to, &Notice::default(), UnixMs(0)).await
+    tell(&to, &NoticeBody::default(), UnixMs(0)).await
 }
 
 /// How a server answers.
@@ -112,14 +112,14 @@ fn quiet_hours_silence_neither_an_outage_nor_a_call_for_a_person() {
     };
     let to = ReceiverConfig { kind: ReceiverKind::Ntfy, quiet_hours: Some(always), ..ReceiverConfig::default() };
     for (event, state, sounds) in [
-        (Event::Outage, "outage", true),
-        (Event::NeedsPerson, "degraded", true),
-        (Event::Reminder, "outage", true),
-        (Event::Acted, "outage", false),
-        (Event::Degraded, "degraded", false),
-        (Event::Recovered, "well", false),
+        (NoticeEvent::Outage, "outage", true),
+        (NoticeEvent::NeedsOperator, "degraded", true),
+        (NoticeEvent::Reminder, "outage", true),
+        (NoticeEvent::Acted, "outage", false),
+        (NoticeEvent::Degraded, "degraded", false),
+        (NoticeEvent::Recovered, "well", false),
     ] {
-        let notice = Notice { event, state: state.to_owned(), ..Notice::default() };
+        let notice = NoticeBody { event, state: state.to_owned(), ..NoticeBody::default() };
         assert_eq!(!is_quiet(&to, &notice), sounds, "{event:?}");
     }
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::blocker::{BUDGET_GUARD, WHEN_CONDITION};
 use defib_engine::record::RunOutcome;
-use defib_journal::Outcome;
-use defib_journal::body::Hold;
+use defib_journal::IntentOutcome;
+use defib_journal::body::BlockerBody;
 
 use super::statement;
 use super::words::lasted;
@@ -36,7 +36,7 @@ impl Ran<'_> {
 
     /// Whether the finding that the run answered has ended. `None`: the run is under way, or was cut off.
     fn helped(&self) -> Option<bool> {
-        let end = self.run.ended.as_ref()?.1.end().filter(|end| *end != RunOutcome::Interrupted)?;
+        let end = self.run.ended.as_ref()?.1.outcome().filter(|end| *end != RunOutcome::Interrupted)?;
         Some(matches!(end, RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
     }
 
@@ -48,10 +48,10 @@ impl Ran<'_> {
     /// The run in a sentence, with its actions and its result beneath.
     fn statements(&self, incident: &str) -> Vec<Statement> {
         let (row, one) = &self.run.decided;
-        let who = one.by.as_ref().map_or_else(|| "defib ran".to_owned(), |by| format!("{by} had defib run"));
+        let who = one.operator.as_ref().map_or_else(|| "defib ran".to_owned(), |by| format!("{by} had defib run"));
         let other = one.incident.as_ref().filter(|other| *other != incident);
         let other = other.map_or_else(String::new, |other| format!(" for {other}"));
-        let checks = one.passed.len();
+        let checks = one.passed_checks.len();
         let text = format!(
             "{who} the playbook {} on {}{other}, after all {checks} checks had passed",
             self.playbook(),
@@ -63,7 +63,7 @@ impl Ran<'_> {
             lines.push(beneath(format!("{}: {}: {}", step.action, step.outcome, step.text), row));
         }
         lines.push(match &self.run.ended {
-            Some((row, run)) => match run.end() {
+            Some((row, run)) => match run.outcome() {
                 Some(RunOutcome::Recovered) => beneath(format!("It worked: {}", run.text), row),
                 Some(RunOutcome::PartiallyRecovered) => {
                     beneath(format!("It helped, but not enough: {}", run.text), row)
@@ -133,7 +133,7 @@ pub(super) fn done(runs: &[Ran<'_>], incident: &str, nothing: [i64; 2]) -> Vec<S
     }
     let saved =
         runs.iter().map(|ran| ran.run).flat_map(|run| run.steps.iter().map(move |step| (&run.decided.1.node, step)));
-    let saved = saved.filter(|(_, (_, step))| step.is_evidence() && step.outcome() == Some(Outcome::Done));
+    let saved = saved.filter(|(_, (_, step))| step.is_evidence() && step.outcome() == Some(IntentOutcome::Done));
     let (nodes, rows): (BTreeSet<&str>, Vec<i64>) = saved.map(|(node, (row, _))| (node.as_str(), row.seq)).unzip();
     if !nodes.is_empty() {
         let nodes = Vec::from_iter(nodes).join(", ");
@@ -147,7 +147,7 @@ pub(super) fn done(runs: &[Ran<'_>], incident: &str, nothing: [i64; 2]) -> Vec<S
 struct Held<'a> {
     lasted_ms: i64,
     seq: i64,
-    hold: &'a Hold,
+    hold: &'a BlockerBody,
 }
 
 /// How one check blocked one playbook.
@@ -209,21 +209,21 @@ pub(super) fn blocked(cluster: &Cluster, time: (i64, i64), harmless: &BTreeSet<S
 const ELSEWHERE: [&str; 2] = ["as long as that is so", "nothing to do on this node"];
 
 /// The playbook had nothing to do on the node.
-fn elsewhere(hold: &Hold) -> bool {
-    hold.elsewhere || ELSEWHERE.contains(&hold.lifts.as_str())
+fn elsewhere(hold: &BlockerBody) -> bool {
+    hold.not_applicable || ELSEWHERE.contains(&hold.unblock_condition.as_str())
 }
 
 /// Every hold with its duration within this time. Not included: a missing permission, playbooks that no finding called
 /// for, and playbooks that had nothing to do on their node.
 fn held<'a>(cluster: &'a Cluster, (from_ms, until_ms): (i64, i64), harmless: &BTreeSet<String>) -> Vec<Held<'a>> {
     // A repair under way counts against its own limit. If it worked, that blocked nothing.
-    let own = |row: &Stamp, hold: &Hold| {
+    let own = |row: &Stamp, hold: &BlockerBody| {
         let same = |run: &&Run| (&run.decided.1.playbook, &run.decided.1.node) == (&hold.playbook, &hold.node);
         let mut ends = cluster.runs.iter().filter(same).filter_map(|run| run.ended.as_ref());
         hold.check == BUDGET_GUARD
             && ends.any(|(end, run)| {
                 row.at_ms <= end.at_ms
-                    && matches!(run.end(), Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
+                    && matches!(run.outcome(), Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
             })
     };
     let ended = cluster.ended_holds.iter().map(|(hold, end_ms)| (hold, *end_ms));

@@ -2,7 +2,7 @@
 
 use defib_engine::observation::{ChangeKind, ClusterChange};
 use defib_engine::time::UnixMs;
-use defib_journal::{Body, Outcome, RecordRow};
+use defib_journal::{IntentOutcome, RecordBody, RecordRow};
 
 use super::words::counted;
 use super::{Story, node, statement};
@@ -19,8 +19,10 @@ type Row = (i64, ClusterChange);
 
 fn change(row: &RecordRow) -> Option<ClusterChange> {
     match &row.body {
-        Body::Changed(one) => one.read(),
-        Body::Outcome(one) if !one.is_evidence() && matches!(one.outcome(), Some(Outcome::Done | Outcome::Unknown)) => {
+        RecordBody::Changed(one) => one.to_cluster_change(),
+        RecordBody::Outcome(one)
+            if !one.is_evidence() && matches!(one.outcome(), Some(IntentOutcome::Done | IntentOutcome::Unknown)) =>
+        {
             let (at, text) = (UnixMs(row.at_ms), format!("defib ran {}", one.action));
             Some(ClusterChange { kind: ChangeKind::Action, node: None, earliest: at, latest: at, text })
         }

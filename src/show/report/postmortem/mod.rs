@@ -22,7 +22,7 @@ use defib_engine::record::IncidentState;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{MonotonicTime, UnixMs};
 use defib_journal::body;
-use defib_journal::{Body, RecordRow, restore};
+use defib_journal::{RecordBody, RecordRow, restore};
 
 use super::is_behind;
 use super::picture::{Branch, titled};
@@ -77,7 +77,7 @@ struct Story<'a> {
     /// The first and the last row of the incident.
     rows: [i64; 2],
     /// The last record of the incident.
-    last: &'a body::Incident,
+    last: &'a body::IncidentBody,
     began_ms: i64,
     /// None: it is not over.
     ended_ms: Option<i64>,
@@ -169,12 +169,15 @@ impl<'a> Story<'a> {
             past.take(row);
             let open = || past.cluster(&source.about.watched.name).open();
             match &row.body {
-                Body::Finding(one) if one.change == body::Change::Raised => {
-                    let Some(key) = restore::key(&one.finding, &one.scope) else { continue };
+                RecordBody::Finding(one) if one.change == body::ConditionChange::Raised => {
+                    let Some(key) = restore::parse_finding_key(&one.finding, &one.scope) else { continue };
                     open().keys().for_each(|other| meet(&key, other));
                 }
-                Body::Incident(one) if one.incident == source.incident => {
-                    let keys = one.findings.iter().filter_map(|named| restore::key(&named.finding, &named.scope));
+                RecordBody::Incident(one) if one.incident == source.incident => {
+                    let keys = one
+                        .findings
+                        .iter()
+                        .filter_map(|named| restore::parse_finding_key(&named.finding, &named.scope));
                     let (keys, open): (Vec<FindingKey>, _) = (keys.collect(), open());
                     // For a finding that was raised before the journal begins, this row is the earliest evidence.
                     let here = Raised { seq: row.seq, at_ms: row.at_ms, ..Raised::default() };
@@ -200,7 +203,7 @@ impl<'a> Story<'a> {
                 .filter(|(key, _)| root == Some(key.into()) && !had.contains_key(key))
                 .collect::<Vec<_>>(),
         );
-        let ended_ms = last.is(IncidentState::Closed).then_some(ended.at_ms);
+        let ended_ms = last.has_state(IncidentState::Closed).then_some(ended.at_ms);
         Some(Story {
             source,
             end,
@@ -326,7 +329,7 @@ impl<'a> Story<'a> {
         let met = |key: &FindingKey, cause: &FindingKey| self.met.contains(&(key.clone(), cause.clone()));
         let explained = |key| open.causes(key).iter().filter(|cause| met(key, cause)).cloned().collect();
         let findings = self.had.iter().filter_map(|(key, raised)| past::finding(key, raised, explained(key)));
-        let root = self.root.as_ref().and_then(|root| restore::key(&root.finding, &root.scope));
+        let root = self.root.as_ref().and_then(|root| restore::parse_finding_key(&root.finding, &root.scope));
         let status = ClusterStatus {
             findings: findings.collect(),
             incidents: root.map(|root| alone(root, self.had.keys().cloned().collect())).into_iter().collect(),
@@ -408,8 +411,8 @@ impl<'a> Story<'a> {
         };
         for row in rows {
             let own = match &row.body {
-                Body::Start(start) => Some(format!("defib {} starts in mode {}", start.version, start.mode)),
-                Body::Stop(stop) => Some(format!("defib stops: {}", stop.text)),
+                RecordBody::Start(start) => Some(format!("defib {} starts in mode {}", start.version, start.mode)),
+                RecordBody::Stop(stop) => Some(format!("defib stops: {}", stop.text)),
                 _ => {
                     timeline.row(row);
                     None

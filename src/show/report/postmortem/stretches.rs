@@ -94,7 +94,7 @@ fn backdate(stretches: &mut Vec<Stretch>, next: &mut Stretch, since_ms: i64) {
 fn judged(cluster: &Cluster, source: Source<'_>, at_ms: i64, seq: i64) -> Stretch {
     let status = cluster.status(source.about, source.canaries, at_ms);
     let (level, sentence) = match &cluster.shown {
-        Some((_, shown)) => (Level::named(&shown.state), shown.sentence.clone()),
+        Some((_, shown)) => (Level::named(&shown.state), shown.summary.clone()),
         None => {
             let headline = headline(source.about, Some(&status));
             (Some(headline.state), headline.sentence)

@@ -9,7 +9,7 @@ use crate::api::Watched;
 const NODES: [&str; 3] = ["cp1", "cp2", "cp3"];
 
 fn row(seq: i64, at_s: i64, kind: &str, body: Value) -> RecordRow {
-    RecordRow::read(seq, at_s * 1_000, "prod", kind, body)
+    RecordRow::from_columns(seq, at_s * 1_000, "prod", kind, body)
 }
 
 fn finding(seq: i64, at_s: i64, finding: &str, scope: &str, change: &str) -> RecordRow {

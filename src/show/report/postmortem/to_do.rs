@@ -14,7 +14,7 @@ use crate::report::picture::titled;
 impl<'a> Story<'a> {
     /// What is still wrong, how to prevent that it returns, and what defib waits for.
     pub(super) fn to_do(&self) -> Vec<Statement> {
-        let figures = machines::figures(self.source.rows.iter().map(|row| &row.body));
+        let figures = machines::node_metrics(self.source.rows.iter().map(|row| &row.body));
         let known = ClusterStatus { node_metrics: figures, ..ClusterStatus::default() };
         let mut lines: Vec<Statement> = Vec::new();
         let mut point = |text: String, key: &FindingKey, rows: Vec<i64>| {
@@ -29,13 +29,14 @@ impl<'a> Story<'a> {
             let rows = all.iter().map(|(_, raised)| raised.seq).collect();
             point(format!("Still wrong: {}", titled(first.rule, &nodes)), first, rows);
         }
-        let root = self.root.as_ref().and_then(|root| Some((root, restore::key(&root.finding, &root.scope)?)));
+        let root =
+            self.root.as_ref().and_then(|root| Some((root, restore::parse_finding_key(&root.finding, &root.scope)?)));
         if let Some((root, key)) = root.filter(|(_, key)| !wrong.iter().any(|(other, _)| other.rule == key.rule)) {
             let lasting = diagnosis::find_rule(key.rule).is_some_and(|rule| rule.class == Severity::Risk);
             let why = if lasting { "If nobody has yet, keep this from returning" } else { "If it returns" };
             point(format!("{why}: {}", self.titled(root)), &key, self.raised(key.rule));
         }
-        if self.last.is(IncidentState::Exhausted) {
+        if self.last.has_state(IncidentState::Exhausted) {
             let text = "defib has nothing more to try: `defib explain` shows which playbook waits for `defib ack`";
             lines.push(statement(text.to_owned(), [self.rows[1]]));
         }
@@ -46,7 +47,7 @@ impl<'a> Story<'a> {
     /// What defib waits for, if things got worse after one of its actions.
     fn harm(&self) -> Option<Statement> {
         let (row, one) = self.end.harms.values().find(|(row, _)| row.at_ms >= self.began_ms)?;
-        let text = format!("defib does nothing more until a person has looked, then: `{}`", one.acknowledged_by);
+        let text = format!("defib does nothing more until a person has looked, then: `{}`", one.ack_command);
         Some(statement(text, [row.seq]))
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use defib_engine::blocker::AUTHORITY_GUARD;
-use defib_journal::body::Hold;
+use defib_journal::body::BlockerBody;
 
 use super::statement;
 use crate::api::{Statement, grouped};
@@ -17,8 +17,9 @@ const OLDER_TEXTS: [&str; 2] = ["the mode is `observe`", "the mode is `ask`"];
 const OLDER_LIFTS: [&str; 1] = ["until it is allowed"];
 
 /// Whether the mode `act` and a permission in the configuration would lift this block.
-pub(super) fn lacks_permission(hold: &Hold) -> bool {
-    let is_older = OLDER_TEXTS.iter().any(|text| hold.text.starts_with(text)) || OLDER_LIFTS.contains(&&*hold.lifts);
+pub(super) fn lacks_permission(hold: &BlockerBody) -> bool {
+    let is_older =
+        OLDER_TEXTS.iter().any(|text| hold.text.starts_with(text)) || OLDER_LIFTS.contains(&&*hold.unblock_condition);
     hold.lacks_permission || hold.check == AUTHORITY_GUARD && is_older
 }
 
@@ -27,7 +28,7 @@ struct Block<'a> {
     from_ms: i64,
     until_ms: i64,
     seq: i64,
-    hold: &'a Hold,
+    hold: &'a BlockerBody,
 }
 
 /// The first time at which only a missing permission blocked, and that block.

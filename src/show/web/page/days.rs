@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use defib_journal::Day;
+use defib_journal::DailyUptime;
 use maud::{Markup, html};
 
 use super::super::archive::{DAY_MS, DAYS};
@@ -27,7 +27,7 @@ impl Bar {
     const ALL: [Bar; 4] = [Bar::Well, Bar::Outage, Bar::Partly, Bar::Gap];
 
     /// `passed`: the minutes that this day has had so far.
-    fn of(day: Option<&Day>, passed: f64) -> Bar {
+    fn of(day: Option<&DailyUptime>, passed: f64) -> Bar {
         match day {
             Some(day) if day.outage_minutes > 0.0 => Bar::Outage,
             Some(day) if day.watched_minutes + LATE_MINUTES >= passed * WATCHED_SHARE => Bar::Well,
@@ -82,7 +82,7 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
 }
 
 /// A bar for each day, today last.
-pub(super) fn strip(days: &[Day], now_ms: i64) -> Markup {
+pub(super) fn strip(days: &[DailyUptime], now_ms: i64) -> Markup {
     let bars = bars(days, now_ms);
     let count = |bar: Bar| {
         let many = bars.iter().filter(|(_, one, _)| *one == bar).count();
@@ -96,7 +96,7 @@ pub(super) fn strip(days: &[Day], now_ms: i64) -> Markup {
     }
 }
 
-fn bars(days: &[Day], now_ms: i64) -> Vec<(i64, Bar, Option<&Day>)> {
+fn bars(days: &[DailyUptime], now_ms: i64) -> Vec<(i64, Bar, Option<&DailyUptime>)> {
     let today = now_ms.div_euclid(DAY_MS);
     let bar = |number: i64| {
         let day = days.iter().find(|one| one.day == number);
@@ -107,7 +107,7 @@ fn bars(days: &[Day], now_ms: i64) -> Vec<(i64, Bar, Option<&Day>)> {
 }
 
 /// `2026-11-26: outage for 6m12s`.
-fn tooltip(number: i64, bar: Bar, day: Option<&Day>) -> String {
+fn tooltip(number: i64, bar: Bar, day: Option<&DailyUptime>) -> String {
     let date = words::date(number * DAY_MS);
     match (bar, day) {
         (Bar::Outage, Some(day)) => format!("{date}: outage for {}", minutes(day.outage_minutes)),
@@ -117,12 +117,12 @@ fn tooltip(number: i64, bar: Bar, day: Option<&Day>) -> String {
 }
 
 /// The minutes that were watched, and those of an outage.
-fn totals(days: &[Day]) -> (f64, f64) {
+fn totals(days: &[DailyUptime]) -> (f64, f64) {
     days.iter().fold((0.0, 0.0), |(watched, outage), day| (watched + day.watched_minutes, outage + day.outage_minutes))
 }
 
 /// `99.98 %` of the time that was watched, rounded down: only no outage at all is 100 %. None if nothing was watched.
-pub(super) fn uptime(days: &[Day]) -> Option<String> {
+pub(super) fn uptime(days: &[DailyUptime]) -> Option<String> {
     let (watched, outage) = totals(days);
     (watched > 0.0).then(|| match outage > 0.0 {
         true => format!("{:.2} %", ((watched - outage) * 10_000.0 / watched).floor().clamp(0.0, 9_999.0) / 100.0),
@@ -138,8 +138,8 @@ fn minutes(minutes: f64) -> String {
 mod tests {
     use super::*;
 
-    fn day(day: i64, watched_minutes: f64, outage_minutes: f64) -> Day {
-        Day { cluster: "prod".to_owned(), day, watched_minutes, outage_minutes }
+    fn day(day: i64, watched_minutes: f64, outage_minutes: f64) -> DailyUptime {
+        DailyUptime { cluster: "prod".to_owned(), day, watched_minutes, outage_minutes }
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub(super) fn pauses(scene: &Scene<'_>) -> Markup {
         section #pauses data-live="" aria-label="Pauses" {
             @for pause in pauses {
                 p {
-                    b.label { "‖ Paused " } "by " (pause.by) ": " (pause.reason) "; since " (words::time(pause.since_ms))
+                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason) "; since " (words::time(pause.since_ms))
                     @match pause.until_ms {
                         Some(until) => { ", until " (words::time(until)) }
                         None => ", until its file is gone",

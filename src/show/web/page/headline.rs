@@ -31,7 +31,7 @@ fn about(state: &State) -> Markup {
     let Headline { owner, runbook, .. } = &state.headline;
     let worst = state.incidents.iter().find(|chain| Some(&chain.root) == state.root.as_ref());
     let all = [
-        state.seen.as_ref().map(|seen| html! { "Seen by " b { (seen.by) } " at " (words::time(seen.at_ms)) }),
+        state.seen.as_ref().map(|seen| html! { "Seen by " b { (seen.name) } " at " (words::time(seen.at_ms)) }),
         owner.as_ref().map(|owner| html! { "Owner: " b { (owner) } }),
         runbook.as_deref().map(instructions),
         worst.map(|chain| {

@@ -36,7 +36,7 @@ use std::time::Duration;
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_journal::{Day, RecordRow};
+use defib_journal::{DailyUptime, RecordRow};
 use maud::{Markup, html};
 
 use super::archive::Report;
@@ -65,7 +65,7 @@ pub(super) struct Tab {
 #[derive(Debug)]
 pub(super) struct Quiet {
     /// The last days that defib watched, the oldest first.
-    pub(super) days: Vec<Day>,
+    pub(super) days: Vec<DailyUptime>,
     pub(super) last_outage: Report,
 }
 

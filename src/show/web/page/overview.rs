@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use defib_journal::Day;
+use defib_journal::DailyUptime;
 use maud::{Markup, html};
 
 use super::super::history::Window;
@@ -12,7 +12,7 @@ use crate::api::Level;
 const TITLE: &str = "clusters";
 
 /// The last days of each cluster. A cluster that is missing has no strip.
-pub(in super::super) type Days = BTreeMap<String, Vec<Day>>;
+pub(in super::super) type Days = BTreeMap<String, Vec<DailyUptime>>;
 
 /// The page.
 pub(in super::super) fn page(tabs: &[Tab], days: &Days, age: Age) -> String {
@@ -38,7 +38,7 @@ fn section(tabs: &[Tab], days: &Days, age: Age, live: bool) -> Markup {
     }
 }
 
-fn row(tab: &Tab, last: Option<&Vec<Day>>, age: Age, live: bool) -> Markup {
+fn row(tab: &Tab, last: Option<&Vec<DailyUptime>>, age: Age, live: bool) -> Markup {
     html! {
         a href=(address::cluster(&tab.name)) {
             span.name { b { (tab.name) } " " span.state { (words::sign(tab.level)) " " (tab.level.title()) } }

@@ -13,7 +13,7 @@ use defib_engine::record::IncidentState;
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::{Finding, PlaybookDecision, RunStatus, UnknownCondition};
 use defib_engine::time::{ClockReading, UnixMs};
-use defib_journal::Body;
+use defib_journal::RecordBody;
 use serde_json::json;
 
 use super::super::act::Wish;
@@ -135,7 +135,8 @@ fn outage() -> ClusterStatus {
 }
 
 fn rows() -> Vec<RecordRow> {
-    let row = |seq, ago_s: i64, kind: &str, body| RecordRow::read(seq, NOW_MS - ago_s * 1_000, "prod", kind, body);
+    let row =
+        |seq, ago_s: i64, kind: &str, body| RecordRow::from_columns(seq, NOW_MS - ago_s * 1_000, "prod", kind, body);
     let levels =
         |machine, etcd, apiserver, vip| json!({"machine": machine, "etcd": etcd, "apiserver": apiserver, "vip": vip});
     let mut rows = vec![
@@ -385,9 +386,9 @@ fn no_name_and_no_evidence_is_ever_markup() {
         if let Some(keys) = row.json.as_object_mut() {
             keys.iter_mut().for_each(|(_, value)| *value = json!(HOSTILE));
         }
-        row.body = Body::read(&row.kind, &row.json);
+        row.body = RecordBody::from_columns(&row.kind, &row.json);
     }
-    rows.push(RecordRow::read(11, NOW_MS, "prod", HOSTILE, json!({"text": HOSTILE})));
+    rows.push(RecordRow::from_columns(11, NOW_MS, "prod", HOSTILE, json!({"text": HOSTILE})));
     let tabs = [tab(&watched, OperatingMode::Observe, Some(&status)), tab(&watched, OperatingMode::Observe, None)];
     let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: false };
     let whole = shown(&watched, Some(&status), &rows, Duration::ZERO);

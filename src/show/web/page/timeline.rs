@@ -3,8 +3,8 @@
 
 use std::borrow::Cow;
 
-use defib_journal::body::Finding;
-use defib_journal::{Body, RecordRow};
+use defib_journal::body::FindingBody;
+use defib_journal::{RecordBody, RecordRow};
 use maud::{Markup, html};
 
 use super::{Scene, live_fold, words};
@@ -58,7 +58,7 @@ fn story(rows: &[RecordRow]) -> Vec<Entry<'_>> {
     for row in rows.iter().rev() {
         let news = past.follow(row.into(), &row.cluster, &row.body);
         match &row.body {
-            Body::Finding(Finding { finding, scope, text, .. }) => {
+            RecordBody::Finding(FindingBody { finding, scope, text, .. }) => {
                 let Some(News::Found { last_ms }) = news else { continue };
                 if last_ms.is_some_and(|at_ms| row.at_ms - at_ms < KNOWN_FOR_MS) {
                     continue;

@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use defib::journal::Reader;
-use defib::journal::body::{Body, Change, Finding};
+use defib::journal::JournalReader;
+use defib::journal::body::{ConditionChange, FindingBody, RecordBody};
 
 use crate::daemon::{Daemon, program};
 use crate::figure::{Figure, Goal};
@@ -129,8 +129,8 @@ fn timed(path: &str) -> Result<Vec<f64>, Trouble> {
 /// How often each finding was raised, by the journal. Advice is left out: the swarm has no watchdogs.
 fn raised(journal: &Path) -> Result<BTreeMap<String, usize>, Trouble> {
     let mut raised = BTreeMap::new();
-    for row in Reader::open(journal)?.recent_records(ROWS, None, &["finding"])?.rows {
-        if let Body::Finding(Finding { finding, change: Change::Raised, .. }) = row.body
+    for row in JournalReader::open(journal)?.recent_records(ROWS, None, &["finding"])?.rows {
+        if let RecordBody::Finding(FindingBody { finding, change: ConditionChange::Raised, .. }) = row.body
             && defib::api::Level::of_rule(&finding).is_some()
         {
             *raised.entry(finding).or_default() += 1;

@@ -69,7 +69,8 @@ fn the_way_to_recovery_stands_above_the_steps_and_the_grid_marks_the_cause() {
 
 #[test]
 fn a_young_or_a_short_outage_is_no_sliver() {
-    let row = |ago_s: i64, etcd| RecordRow::read(1, NOW_MS - ago_s * 1_000, "prod", "layers", json!({"etcd": etcd}));
+    let row =
+        |ago_s: i64, etcd| RecordRow::from_columns(1, NOW_MS - ago_s * 1_000, "prod", "layers", json!({"etcd": etcd}));
     let width = |status: &ClusterStatus, rows: &[RecordRow], window| {
         let shown = |scene: Scene<'_>| strips::section(&Scene { window, live: true, ..scene }).into_string();
         let strips = scene((&watched(), Some(status)), rows, Duration::ZERO, shown);
@@ -135,8 +136,12 @@ fn a_quiet_day_shows_the_uptime_the_last_outage_and_the_next_certificate() {
         ..NodeMetrics::default()
     };
     let figures = [("cp1".to_owned(), until(300)), ("cp2".to_owned(), until(41))].into();
-    let day =
-        Day { cluster: "prod".to_owned(), day: NOW_MS / DAY_MS - 3, watched_minutes: 1440.0, outage_minutes: 6.2 };
+    let day = DailyUptime {
+        cluster: "prod".to_owned(),
+        day: NOW_MS / DAY_MS - 3,
+        watched_minutes: 1440.0,
+        outage_minutes: 6.2,
+    };
     let quiet = Quiet { days: vec![day], last_outage: Some(report("").into()) };
     let status = ClusterStatus { node_metrics: figures, ..healthy() };
     let page = scene((&watched(), Some(&status)), &[], Duration::ZERO, |scene| {

@@ -5,32 +5,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Clusters, Machine};
+use super::{KnownMachine, MachinesByCluster};
 
 /// The clusters before and after a change of the configuration.
-pub(super) struct Matching<'a> {
-    before: &'a Clusters<'a>,
-    after: &'a Clusters<'a>,
+pub(super) struct ClusterMatcher<'a> {
+    before: &'a MachinesByCluster<'a>,
+    after: &'a MachinesByCluster<'a>,
     /// The new clusters, and those that do not resemble the cluster without addresses that had their name.
     unidentified: BTreeSet<&'a str>,
 }
 
-impl<'a> Matching<'a> {
-    /// `new`: the clusters that continue no earlier cluster by name or address.
-    pub(super) fn new(before: &'a Clusters<'a>, after: &'a Clusters<'a>, new: &[&'a str]) -> Matching<'a> {
-        let mut matching = Matching { before, after, unidentified: BTreeSet::new() };
-        let differs = |name: &&str| matching.lacks_addresses(name) && !matching.resembles(name, name);
+impl<'a> ClusterMatcher<'a> {
+    /// `new` lists the clusters that succeed no earlier cluster by name or address.
+    pub(super) fn new(
+        before: &'a MachinesByCluster<'a>,
+        after: &'a MachinesByCluster<'a>,
+        new: &[&'a str],
+    ) -> ClusterMatcher<'a> {
+        let mut matcher = ClusterMatcher { before, after, unidentified: BTreeSet::new() };
+        let differs = |name: &&str| matcher.lacks_addresses(name) && !matcher.resembles(name, name);
         let unidentified = after.keys().copied().filter(differs).chain(new.iter().copied()).collect();
-        matching.unidentified = unidentified;
-        matching
+        matcher.unidentified = unidentified;
+        matcher
     }
 
     pub(super) fn lacks_addresses(&self, name: &str) -> bool {
         self.before.get(name).is_some_and(|nodes| nodes.iter().all(|node| node.address.is_none()))
     }
 
-    /// The clusters with another name that may continue a cluster without addresses.
-    pub(super) fn possible_heirs(&self, from: &str) -> Vec<&'a str> {
+    /// Returns the differently named clusters that may succeed a cluster without addresses.
+    pub(super) fn possible_successors(&self, from: &str) -> Vec<&'a str> {
         let is_possible = |to: &&str| *to != from && (!self.resembles(from, from) || self.resembles(from, to));
         self.unidentified.iter().copied().filter(is_possible).collect()
     }
@@ -39,9 +43,9 @@ impl<'a> Matching<'a> {
     ///
     /// Clusters that are split or merged are not renamed: their incidents would share numbers.
     pub(super) fn renamed(&self, owners: &BTreeMap<&String, &'a str>) -> BTreeMap<String, String> {
-        let new_name = |(&from, nodes): (&&'a str, &Vec<&Machine>)| {
+        let new_name = |(&from, nodes): (&&'a str, &Vec<&KnownMachine>)| {
             let names: BTreeSet<&str> = if self.lacks_addresses(from) {
-                self.possible_heirs(from).into_iter().chain([from]).filter(|to| self.resembles(from, to)).collect()
+                self.possible_successors(from).into_iter().chain([from]).filter(|to| self.resembles(from, to)).collect()
             } else {
                 nodes.iter().filter_map(|node| owners.get(node.address.as_ref()?).copied()).collect()
             };
@@ -64,7 +68,8 @@ impl<'a> Matching<'a> {
     /// Whether the current cluster `to` has a node of the earlier cluster `from`, or none of those is known.
     fn resembles(&self, from: &str, to: &str) -> bool {
         let (Some(earlier), Some(current)) = (self.before.get(from), self.after.get(to)) else { return false };
-        let mut named = earlier.iter().filter(|was| !was.node.is_empty()).peekable();
-        named.peek().is_none() || named.any(|was| current.iter().any(|is| is.node == was.node))
+        let mut named = earlier.iter().filter(|earlier_node| !earlier_node.node.is_empty()).peekable();
+        named.peek().is_none()
+            || named.any(|earlier_node| current.iter().any(|current_node| current_node.node == earlier_node.node))
     }
 }

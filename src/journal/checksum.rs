@@ -1,0 +1,85 @@
+//! Per-row checksums, which detect corruption that SQLite does not: a flipped bit inside a cell.
+//!
+//! The checksum is computed from the row as read back, so writer and reader hash the same data. Rows of older journals
+//! have no checksum and are accepted. An updated row gets a new checksum only if its old one was valid, so a write
+//! never hides corruption. Does not protect against an attacker, who can rewrite the checksum too.
+
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, Row, Statement};
+
+use super::row::{INTENT_READ_COLUMNS, RECORD_READ_COLUMNS};
+
+/// 64-bit FNV-1a (Fowler, Noll, Vo): changing a single byte always changes the hash.
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
+
+/// Returns the checksum of the first `columns` columns. Skips NULL columns, so that a column can be added later.
+fn row_checksum(row: &Row<'_>, columns: usize) -> rusqlite::Result<i64> {
+    let mut hash = FNV_OFFSET_BASIS;
+    let mut hash_bytes =
+        |bytes: &[u8]| bytes.iter().for_each(|byte| hash = (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME));
+    for column in 0..columns {
+        let value = row.get_ref(column)?;
+        if value != ValueRef::Null {
+            hash_bytes(&[u8::try_from(column).unwrap_or(u8::MAX)]);
+        }
+        match value {
+            ValueRef::Null => {}
+            ValueRef::Integer(number) => hash_bytes(&number.to_le_bytes()),
+            ValueRef::Real(number) => hash_bytes(&number.to_le_bytes()),
+            ValueRef::Text(bytes) | ValueRef::Blob(bytes) => {
+                hash_bytes(&bytes.len().to_le_bytes());
+                hash_bytes(bytes);
+            }
+        }
+    }
+    Ok(hash.cast_signed())
+}
+
+/// Returns whether the row matches its checksum, which follows the first `columns` columns. A row without a checksum is
+/// valid.
+pub(super) fn has_valid_checksum(row: &Row<'_>, columns: usize) -> rusqlite::Result<bool> {
+    match row.get_ref(columns)? {
+        ValueRef::Null => Ok(true),
+        ValueRef::Integer(sum) => Ok(sum == row_checksum(row, columns)?),
+        _ => Ok(false),
+    }
+}
+
+/// Writes the checksums of one table's rows.
+pub(super) struct ChecksumWriter<'c> {
+    select: Statement<'c>,
+    update: Statement<'c>,
+    columns: usize,
+}
+
+impl<'c> ChecksumWriter<'c> {
+    pub(super) fn for_intents(connection: &'c Connection) -> rusqlite::Result<ChecksumWriter<'c>> {
+        ChecksumWriter::for_table(connection, "intent", INTENT_READ_COLUMNS)
+    }
+
+    pub(super) fn for_records(connection: &'c Connection) -> rusqlite::Result<ChecksumWriter<'c>> {
+        ChecksumWriter::for_table(connection, "record", RECORD_READ_COLUMNS)
+    }
+
+    fn for_table(connection: &'c Connection, table: &str, column_list: &str) -> rusqlite::Result<ChecksumWriter<'c>> {
+        let select = connection.prepare(&format!("SELECT {column_list} FROM {table} WHERE rowid = ?1"))?;
+        let update = connection.prepare(&format!("UPDATE {table} SET sum = ?2 WHERE rowid = ?1"))?;
+        // The last two columns are the checksum and the rowid.
+        let columns = select.column_count().saturating_sub(2);
+        Ok(ChecksumWriter { select, update, columns })
+    }
+
+    /// Returns whether the row matches its checksum.
+    pub(super) fn has_valid_checksum(&mut self, rowid: i64) -> rusqlite::Result<bool> {
+        let columns = self.columns;
+        self.select.query_row([rowid], |row| has_valid_checksum(row, columns))
+    }
+
+    /// Recomputes and stores the row's checksum.
+    pub(super) fn update_checksum(&mut self, rowid: i64) -> rusqlite::Result<()> {
+        let columns = self.columns;
+        let checksum = self.select.query_row([rowid], |row| row_checksum(row, columns))?;
+        self.update.execute([rowid, checksum]).map(drop)
+    }
+}

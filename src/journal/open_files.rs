@@ -1,0 +1,60 @@
+//! Checks that the open files are still the ones that the next process will open by their names.
+//!
+//! If somebody removes, moves, truncates or replaces an open file, writes to it still succeed, but no later start finds
+//! the data. After every commit the writer therefore compares each file's device, inode and length before it reports
+//! the batch as durable.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+use super::error::JournalError;
+
+/// The files of an open journal.
+#[derive(Debug)]
+pub(super) struct OpenFiles(Vec<FileIdentity>);
+
+#[derive(Debug)]
+struct FileIdentity {
+    path: PathBuf,
+    /// Device and inode.
+    inode: (u64, u64),
+    /// No file shrinks while it is open, except the write-ahead log when it is emptied.
+    bytes: u64,
+}
+
+impl OpenFiles {
+    /// Records the device, inode and length of these files.
+    pub(super) fn capture(paths: impl IntoIterator<Item = PathBuf>) -> Result<OpenFiles, JournalError> {
+        let identity = |path: PathBuf| {
+            let (inode, bytes) = stat(&path).map_err(JournalError::io("look at", &path))?;
+            Ok(FileIdentity { path, inode, bytes })
+        };
+        paths.into_iter().map(identity).collect::<Result<_, _>>().map(OpenFiles)
+    }
+
+    /// Checks that the files are still in their place, and have not shrunk.
+    ///
+    /// # Errors
+    /// [`JournalError::Replaced`].
+    pub(super) fn check(&mut self) -> Result<(), JournalError> {
+        for identity in &mut self.0 {
+            match stat(&identity.path) {
+                Ok((inode, bytes)) if inode == identity.inode && bytes >= identity.bytes => identity.bytes = bytes,
+                _ => return Err(JournalError::Replaced(identity.path.clone())),
+            }
+        }
+        Ok(())
+    }
+
+    /// Resets the lengths after the writer itself has truncated the write-ahead log.
+    pub(super) fn allow_shrink(&mut self) {
+        self.0.iter_mut().for_each(|identity| identity.bytes = 0);
+    }
+}
+
+fn stat(path: &PathBuf) -> io::Result<((u64, u64), u64)> {
+    let metadata = fs::metadata(path)?;
+    Ok(((metadata.dev(), metadata.ino()), metadata.len()))
+}

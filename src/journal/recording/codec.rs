@@ -1,0 +1,350 @@
+//! The encoding of values in a recording: JSON that names every field.
+//!
+//! One list of fields drives both encoding and decoding, and a list that lacks a field does not compile. Floating-point
+//! numbers are stored as text, so that every bit is read back. The types are listed in `shapes`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
+use serde_json::{Map, Value};
+
+/// A value that cannot be decoded, and its path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct DecodeError {
+    /// The names of the fields that lead there, the innermost first.
+    path: Vec<String>,
+    message: String,
+}
+
+impl DecodeError {
+    pub(crate) fn new(message: impl Into<String>) -> DecodeError {
+        DecodeError { path: Vec::new(), message: message.into() }
+    }
+
+    fn in_field(mut self, name: impl Into<String>) -> DecodeError {
+        self.path.push(name.into());
+        self
+    }
+}
+
+impl std::fmt::Display for DecodeError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let path: Vec<&str> = self.path.iter().rev().map(String::as_str).collect();
+        if path.is_empty() { f.write_str(&self.message) } else { write!(f, "{}: {}", path.join("."), self.message) }
+    }
+}
+
+/// A type that a recording can contain.
+pub(crate) trait RecordingCodec: Sized {
+    fn encode(&self) -> Value;
+    fn decode(value: &Value) -> Result<Self, DecodeError>;
+
+    /// The value of a missing field, which older versions did not write. `None` decodes the field from null.
+    fn default_if_absent() -> Option<Self> {
+        None
+    }
+}
+
+/// Decodes one field of an object. A missing field gets the type's default for that case, or is decoded from null.
+pub(crate) fn decode_field<T: RecordingCodec>(value: &Value, name: &str) -> Result<T, DecodeError> {
+    let Value::Object(map) = value else { return Err(DecodeError::new("not an object")) };
+    let decoded = match map.get(name) {
+        None => T::default_if_absent().map_or_else(|| T::decode(&Value::Null), Ok),
+        Some(value) => T::decode(value),
+    };
+    decoded.map_err(|error| error.in_field(name))
+}
+
+/// Encodes a variant by its name, with its fields.
+pub(crate) fn encode_variant(name: &str, fields: Vec<(&str, Value)>) -> Value {
+    if fields.is_empty() {
+        return Value::String(name.to_owned());
+    }
+    let body: Map<String, Value> = fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    Value::Object(Map::from_iter([(name.to_owned(), Value::Object(body))]))
+}
+
+/// Splits an encoded variant into its name and its fields.
+pub(crate) fn split_variant(value: &Value) -> Result<(&str, &Value), DecodeError> {
+    match value {
+        Value::String(name) => Ok((name, &Value::Null)),
+        Value::Object(map) if map.len() == 1 => {
+            map.iter().next().map(|(name, body)| (name.as_str(), body)).ok_or_else(|| DecodeError::new("empty"))
+        }
+        _ => Err(DecodeError::new("neither a word nor a word with its fields")),
+    }
+}
+
+/// Implements the storage of structs. Each field has an explicit key, so that renaming it does not change a recording.
+/// The value after `or` is the default for a key that older versions did not write.
+macro_rules! fields {
+    (@decode $value:ident $key:literal) => { decode_field($value, $key)? };
+    (@decode $value:ident $key:literal $absent:expr) => {
+        if $value.get($key).is_none() { $absent } else { decode_field($value, $key)? }
+    };
+    ($($type:ident { $($field:ident: $key:literal $(or $absent:expr)?),* $(,)? })*) => {$(
+        impl RecordingCodec for $type {
+            fn encode(&self) -> Value {
+                Value::Object(Map::from_iter([$(($key.to_owned(), self.$field.encode())),*]))
+            }
+
+            fn decode(value: &Value) -> Result<Self, DecodeError> {
+                Ok($type { $($field: fields!(@decode value $key $($absent)?)),* })
+            }
+        }
+    )*};
+}
+
+/// Implements the storage of enums. Each variant and each of its fields has an explicit key. The variant after `or` is
+/// the default for a key that older versions did not write.
+macro_rules! variants {
+    ($($type:ident $(or $absent:ident)? {$(
+        $variant:ident $(($($item:ident: $item_key:literal),*))? $({$($field:ident: $key:literal),*})?: $tag:literal
+    ),* $(,)?})*) => {$(
+        impl RecordingCodec for $type {
+            fn encode(&self) -> Value {
+                match self {
+                    $($type::$variant $(($($item),*))? $({$($field),*})? => encode_variant(
+                        $tag,
+                        vec![$($(($item_key, $item.encode())),*)? $($(($key, $field.encode())),*)?],
+                    ),)*
+                }
+            }
+
+            fn decode(value: &Value) -> Result<Self, DecodeError> {
+                let (name, body) = split_variant(value)?;
+                let _ = body;
+                match name {
+                    $($tag => Ok($type::$variant
+                        $(($(decode_field(body, $item_key)?),*))?
+                        $({$($field: decode_field(body, $key)?),*})?),)*
+                    other => Err(DecodeError::new(format!("{other:?} is no {}", stringify!($type)))),
+                }
+            }
+
+            $(fn default_if_absent() -> Option<Self> {
+                Some($type::$absent)
+            })?
+        }
+    )*};
+}
+
+pub(crate) use {fields, variants};
+
+impl RecordingCodec for bool {
+    fn encode(&self) -> Value {
+        Value::Bool(*self)
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        value.as_bool().ok_or_else(|| DecodeError::new("neither true nor false"))
+    }
+}
+
+impl RecordingCodec for String {
+    fn encode(&self) -> Value {
+        Value::String(self.clone())
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        value.as_str().map(str::to_owned).ok_or_else(|| DecodeError::new("not a text"))
+    }
+}
+
+impl RecordingCodec for u64 {
+    fn encode(&self) -> Value {
+        Value::from(*self)
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        value.as_u64().ok_or_else(|| DecodeError::new("not a whole number from 0"))
+    }
+}
+
+impl RecordingCodec for i64 {
+    fn encode(&self) -> Value {
+        Value::from(*self)
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        value.as_i64().ok_or_else(|| DecodeError::new("not a whole number"))
+    }
+}
+
+/// Integers that are stored as a wider type.
+macro_rules! narrow {
+    ($($type:ident in $wide:ident),*) => {$(
+        impl RecordingCodec for $type {
+            fn encode(&self) -> Value {
+                $wide::from(*self).encode()
+            }
+
+            fn decode(value: &Value) -> Result<Self, DecodeError> {
+                $type::try_from($wide::decode(value)?).map_err(|_| DecodeError::new("too large"))
+            }
+        }
+    )*};
+}
+
+narrow!(u8 in u64, u16 in u64, i32 in i64);
+
+impl RecordingCodec for usize {
+    fn encode(&self) -> Value {
+        Value::from(*self)
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        usize::try_from(u64::decode(value)?).map_err(|_| DecodeError::new("too large"))
+    }
+}
+
+impl RecordingCodec for f64 {
+    fn encode(&self) -> Value {
+        Value::String(format!("{self:?}"))
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let text = value.as_str().ok_or_else(|| DecodeError::new("not a figure"))?;
+        text.parse().map_err(|_| DecodeError::new(format!("{text:?} is not a figure")))
+    }
+}
+
+impl RecordingCodec for Duration {
+    fn encode(&self) -> Value {
+        Value::from(u64::try_from(self.as_nanos()).unwrap_or(u64::MAX))
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        u64::decode(value).map(Duration::from_nanos)
+    }
+}
+
+impl RecordingCodec for MonotonicTime {
+    fn encode(&self) -> Value {
+        self.0.encode()
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        u64::decode(value).map(MonotonicTime)
+    }
+}
+
+impl RecordingCodec for UnixMs {
+    fn encode(&self) -> Value {
+        self.0.encode()
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        i64::decode(value).map(UnixMs)
+    }
+}
+
+fields! {
+    ClockReading { mono: "mono", wall: "wall" }
+}
+
+impl<T: RecordingCodec> RecordingCodec for Option<T> {
+    fn encode(&self) -> Value {
+        self.as_ref().map_or(Value::Null, RecordingCodec::encode)
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        if value.is_null() { Ok(None) } else { T::decode(value).map(Some) }
+    }
+}
+
+impl<T: RecordingCodec> RecordingCodec for Box<T> {
+    fn encode(&self) -> Value {
+        self.as_ref().encode()
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        T::decode(value).map(Box::new)
+    }
+}
+
+impl<T: RecordingCodec> RecordingCodec for Vec<T> {
+    fn encode(&self) -> Value {
+        self.iter().map(RecordingCodec::encode).collect()
+    }
+
+    fn default_if_absent() -> Option<Self> {
+        Some(Vec::new())
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let list = value.as_array().ok_or_else(|| DecodeError::new("not a list"))?;
+        let decode_item =
+            |(index, value)| T::decode(value).map_err(|error: DecodeError| error.in_field(format!("[{index}]")));
+        list.iter().enumerate().map(decode_item).collect()
+    }
+}
+
+impl<T: RecordingCodec + Ord> RecordingCodec for BTreeSet<T> {
+    fn encode(&self) -> Value {
+        self.iter().map(RecordingCodec::encode).collect()
+    }
+
+    fn default_if_absent() -> Option<Self> {
+        Some(BTreeSet::new())
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        Vec::decode(value).map(|list: Vec<T>| list.into_iter().collect())
+    }
+}
+
+impl<T: RecordingCodec> RecordingCodec for BTreeMap<String, T> {
+    fn encode(&self) -> Value {
+        self.iter().map(|(name, value)| (name.clone(), value.encode())).collect()
+    }
+
+    fn default_if_absent() -> Option<Self> {
+        Some(BTreeMap::new())
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let map = value.as_object().ok_or_else(|| DecodeError::new("not an object"))?;
+        let decode_item = |(name, value): (&String, &Value)| match T::decode(value) {
+            Ok(value) => Ok((name.clone(), value)),
+            Err(error) => Err(error.in_field(name)),
+        };
+        map.iter().map(decode_item).collect()
+    }
+}
+
+impl<A: RecordingCodec, B: RecordingCodec> RecordingCodec for (A, B) {
+    fn encode(&self) -> Value {
+        Value::Array(vec![self.0.encode(), self.1.encode()])
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        match value.as_array().map(Vec::as_slice) {
+            Some([first, second]) => Ok((A::decode(first)?, B::decode(second)?)),
+            _ => Err(DecodeError::new("not a pair")),
+        }
+    }
+}
+
+impl RecordingCodec for Result<(), String> {
+    fn encode(&self) -> Value {
+        self.as_ref().err().map_or(Value::Null, RecordingCodec::encode)
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let error: Option<String> = RecordingCodec::decode(value)?;
+        Ok(error.map_or(Ok(()), Err))
+    }
+}
+
+impl RecordingCodec for [bool; 7] {
+    fn encode(&self) -> Value {
+        self.iter().map(|on| Value::Bool(*on)).collect()
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let days: Vec<bool> = Vec::decode(value)?;
+        days.try_into().map_err(|_| DecodeError::new("not seven days"))
+    }
+}

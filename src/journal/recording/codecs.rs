@@ -1,0 +1,168 @@
+//! The encodings of the engine's types that a list of keys cannot describe.
+
+use std::time::Duration;
+
+use defib_engine::debounce::DebounceTiming;
+use defib_engine::diagnosis;
+use defib_engine::finding::{FindingKey, FindingSubject};
+use defib_engine::ledger::{RunEffect, TimestampedRow};
+use defib_engine::limit::{DisruptionLimits, RateLimit};
+use defib_engine::observation::VmStopInitiator;
+use defib_engine::record::StepId;
+use defib_engine::threshold::{CLOSES_AFTER, OPENS_AFTER, ThresholdOverrides};
+use serde_json::{Map, Value};
+
+use super::codec::{DecodeError, RecordingCodec, decode_field};
+
+/// Stored as one string. Older versions wrote only a user name. A Proxmox VE user name contains an `@`, and these
+/// keywords do not.
+impl RecordingCodec for VmStopInitiator {
+    fn encode(&self) -> Value {
+        Value::from(match self {
+            VmStopInitiator::User(user) => user,
+            VmStopInitiator::Host => "Host",
+            VmStopInitiator::HaManager => "Manager",
+            VmStopInitiator::Guest => "Itself",
+        })
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        Ok(match String::decode(value)?.as_str() {
+            "Host" => VmStopInitiator::Host,
+            "Manager" => VmStopInitiator::HaManager,
+            "Itself" => VmStopInitiator::Guest,
+            user => VmStopInitiator::User(user.to_owned()),
+        })
+    }
+}
+
+/// Older versions wrote only whether the run had ended.
+impl RecordingCodec for RunEffect {
+    fn encode(&self) -> Value {
+        Value::from(match self {
+            RunEffect::Unverified => "Unverified",
+            RunEffect::Ended => "Ended",
+            RunEffect::Ineffective => "CuredNothing",
+            RunEffect::Recurred => "CameBack",
+        })
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let name = match value {
+            Value::Bool(ended) => return Ok(if *ended { RunEffect::Ended } else { RunEffect::Unverified }),
+            other => other.as_str().unwrap_or_default(),
+        };
+        let effects = [RunEffect::Unverified, RunEffect::Ended, RunEffect::Ineffective, RunEffect::Recurred];
+        let found = effects.into_iter().find(|effect| effect.encode() == name);
+        found.ok_or_else(|| DecodeError::new(format!("{name:?} is no Effect")))
+    }
+}
+
+/// Older versions did not write this, and had no configurable limit.
+impl RecordingCodec for DisruptionLimits {
+    fn encode(&self) -> Value {
+        let encode_limit =
+            |limit: RateLimit| Value::Array(vec![u64::from(limit.count).encode(), limit.window.encode()]);
+        Value::Object(Map::from_iter([
+            ("per_node".to_owned(), encode_limit(self.per_node)),
+            ("per_fleet".to_owned(), encode_limit(self.per_fleet)),
+        ]))
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        if value.is_null() {
+            return Ok(DisruptionLimits::default());
+        }
+        let limit = |key: &str| match value.get(key).and_then(Value::as_array).map(Vec::as_slice) {
+            Some([count, window]) => {
+                let count = u32::try_from(u64::decode(count)?).map_err(|_| DecodeError::new("too many"))?;
+                Ok(RateLimit { count, window: Duration::decode(window)? })
+            }
+            _ => Err(DecodeError::new(format!("{key}: no count and window"))),
+        };
+        Ok(DisruptionLimits { per_node: limit("per_node")?, per_fleet: limit("per_fleet")? })
+    }
+}
+
+/// A list of finding, name and value, for thresholds and durations alike. Empty if nothing is set. Older versions did
+/// not write it.
+impl RecordingCodec for ThresholdOverrides {
+    fn encode(&self) -> Value {
+        let encode_entry =
+            |(finding, name, value): (&str, &str, f64)| Value::Array(vec![finding.into(), name.into(), value.encode()]);
+        Value::Array(self.iter().map(encode_entry).collect())
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let mut thresholds = ThresholdOverrides::default();
+        let Value::Array(entries) = value else {
+            return if value.is_null() { Ok(thresholds) } else { Err(DecodeError::new("not a list")) };
+        };
+        for entry in entries {
+            let [Value::String(finding), Value::String(name), value] = entry.as_array().map_or(&[][..], Vec::as_slice)
+            else {
+                return Err(DecodeError::new("neither a finding, a name nor a figure"));
+            };
+            let rule = diagnosis::find_rule(finding)
+                .ok_or_else(|| DecodeError::new(format!("there is no finding {finding}")))?;
+            let value = f64::decode(value)?;
+            let time = Duration::try_from_secs_f64(value).map_err(|_| DecodeError::new("no time"));
+            let (known, timing) =
+                (rule.thresholds.iter().find(|known| known.name == name), thresholds.timing(rule.name, rule.timing));
+            match (known, name.as_str()) {
+                (Some(threshold), _) => thresholds.set(threshold, value),
+                (None, OPENS_AFTER) => thresholds.set_timing(rule.name, DebounceTiming { open_after: time?, ..timing }),
+                (None, CLOSES_AFTER) => {
+                    thresholds.set_timing(rule.name, DebounceTiming { close_after: time?, ..timing })
+                }
+                (None, _) => return Err(DecodeError::new(format!("{finding} has no {name}"))),
+            }
+        }
+        Ok(thresholds)
+    }
+}
+
+impl RecordingCodec for FindingKey {
+    fn encode(&self) -> Value {
+        Value::Object(Map::from_iter([
+            ("rule".to_owned(), self.rule.into()),
+            ("node".to_owned(), self.subject.node().cloned().encode()),
+        ]))
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        let (rule, node): (String, Option<String>) = (decode_field(value, "rule")?, decode_field(value, "node")?);
+        let rule =
+            diagnosis::find_rule(&rule).ok_or_else(|| DecodeError::new(format!("there is no finding {rule}")))?;
+        Ok(FindingKey { rule: rule.name, subject: node.map_or(FindingSubject::Cluster, FindingSubject::Node) })
+    }
+}
+
+impl RecordingCodec for StepId {
+    fn encode(&self) -> Value {
+        self.0.encode()
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        String::decode(value).map(StepId)
+    }
+}
+
+impl<T: RecordingCodec> RecordingCodec for TimestampedRow<T> {
+    fn encode(&self) -> Value {
+        let TimestampedRow { value, at, age } = self;
+        Value::Object(Map::from_iter([
+            ("what".to_owned(), value.encode()),
+            ("at".to_owned(), at.encode()),
+            ("age".to_owned(), age.encode()),
+        ]))
+    }
+
+    fn decode(value: &Value) -> Result<Self, DecodeError> {
+        Ok(TimestampedRow {
+            value: decode_field(value, "what")?,
+            at: decode_field(value, "at")?,
+            age: decode_field(value, "age")?,
+        })
+    }
+}

@@ -1,0 +1,150 @@
+//! Writes recordings on a separate thread, so that a slow disk never delays a decision.
+//!
+//! If the queue is full, the recording ends there: a recording with a gap would be misleading. Only the owner can read
+//! the files. The newest ones are kept.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+
+use defib_base::private_files;
+
+use super::EXTENSION;
+
+/// The queue capacity in lines: a large fleet writes this many within seconds.
+const QUEUE_CAPACITY: usize = 1024;
+/// The most recordings that are kept.
+const MAX_FILES: usize = 64;
+/// The most bytes that all recordings may take together.
+const MAX_TOTAL_BYTES: u64 = 512 * 1024 * 1024;
+
+/// A command for the writer thread.
+#[derive(Debug)]
+enum WriterCommand {
+    Begin { cluster: String, name: String, bytes: Vec<u8> },
+    Append { cluster: String, bytes: Vec<u8> },
+    End { cluster: String },
+}
+
+/// The queue to the writer thread.
+#[derive(Debug)]
+pub struct RecordingWriter {
+    commands: Option<SyncSender<WriterCommand>>,
+    thread: Option<std::thread::JoinHandle<()>>,
+}
+
+impl RecordingWriter {
+    /// Starts the thread. The directory is created with the first recording.
+    ///
+    /// # Errors
+    /// The system cannot start a thread.
+    pub fn start(dir: &Path) -> std::io::Result<RecordingWriter> {
+        let (commands, incoming) = sync_channel(QUEUE_CAPACITY);
+        let dir = dir.to_owned();
+        let thread = std::thread::Builder::new().name("recordings".to_owned());
+        let thread = thread.spawn(move || run_writer(&dir, &incoming))?;
+        Ok(RecordingWriter { commands: Some(commands), thread: Some(thread) })
+    }
+
+    /// Begins a cluster's file. False if the queue is full.
+    pub(super) fn begin(&self, cluster: &str, name: String, bytes: Vec<u8>) -> bool {
+        self.try_send(WriterCommand::Begin { cluster: cluster.to_owned(), name, bytes })
+    }
+
+    /// Adds to a cluster's file. False if the queue is full.
+    pub(super) fn append(&self, cluster: &str, bytes: Vec<u8>) -> bool {
+        self.try_send(WriterCommand::Append { cluster: cluster.to_owned(), bytes })
+    }
+
+    /// Completes a cluster's file. If the queue is full, returns `false`, and the file is closed when the process
+    /// exits.
+    pub(super) fn end(&self, cluster: &str) -> bool {
+        self.try_send(WriterCommand::End { cluster: cluster.to_owned() })
+    }
+
+    fn try_send(&self, try_send: WriterCommand) -> bool {
+        self.commands.as_ref().is_some_and(|commands| commands.try_send(try_send).is_ok())
+    }
+}
+
+impl Drop for RecordingWriter {
+    /// Waits until the queue is written.
+    fn drop(&mut self) {
+        self.commands = None;
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+fn run_writer(dir: &Path, incoming: &Receiver<WriterCommand>) {
+    let mut open: BTreeMap<String, (PathBuf, File)> = BTreeMap::new();
+    for command in incoming {
+        let (cluster, result) = match command {
+            WriterCommand::Begin { cluster, name, bytes } => {
+                let created = create_file(dir, &name).and_then(|(path, mut file)| {
+                    file.write_all(&bytes)?;
+                    file.sync_data()?;
+                    Ok((path, file))
+                });
+                match created {
+                    Ok((path, file)) => {
+                        tracing::info!(cluster, file = %path.display(), "recording");
+                        open.insert(cluster, (path, file));
+                    }
+                    Err(error) => tracing::warn!(cluster, %error, "no recording: its file cannot be begun"),
+                }
+                continue;
+            }
+            WriterCommand::Append { cluster, bytes } => {
+                let Some((_, file)) = open.get_mut(&cluster) else { continue };
+                let result = file.write_all(&bytes);
+                (cluster, result)
+            }
+            WriterCommand::End { cluster } => {
+                let Some((_, file)) = open.remove(&cluster) else { continue };
+                let result = file.sync_all();
+                (cluster, result)
+            }
+        };
+        if let Err(error) = result {
+            // The recording can be replayed up to this point.
+            tracing::warn!(cluster, %error, "the recording ends early");
+            open.remove(&cluster);
+        }
+    }
+}
+
+/// Deletes old recordings if necessary, and creates the file.
+fn create_file(dir: &Path, name: &str) -> std::io::Result<(PathBuf, File)> {
+    private_files::create_dir_all(dir)?;
+    prune(dir)?;
+    let path = dir.join(name).with_extension(EXTENSION);
+    let file = private_files::create_new(&path)?;
+    Ok((path, file))
+}
+
+/// Deletes the oldest recordings until there is room for one more.
+fn prune(dir: &Path) -> std::io::Result<()> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let metadata = entry.metadata()?;
+        if metadata.is_file() && entry.path().extension().is_some_and(|extension| extension == EXTENSION) {
+            files.push((metadata.modified()?, metadata.len(), entry.path()));
+        }
+    }
+    files.sort();
+    let mut bytes: u64 = files.iter().map(|(_, length, _)| length).sum();
+    let mut remaining = files.len();
+    for (_, length, path) in files {
+        if remaining < MAX_FILES && bytes <= MAX_TOTAL_BYTES {
+            break;
+        }
+        fs::remove_file(path)?;
+        (remaining, bytes) = (remaining - 1, bytes - length);
+    }
+    Ok(())
+}

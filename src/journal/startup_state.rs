@@ -1,0 +1,202 @@
+//! The state of earlier processes that the journal loads once at startup.
+//!
+//! All binding rows (intents, commands, harms, successors) are read, whatever the clocks say: `prune` limits their
+//! number. Of the other rows, only the newest are read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rusqlite::{Connection, Row};
+
+use super::body::{RecordBody, RouteBody};
+use super::reader::UnreadableRows;
+use super::row::{self, INTENT_READ_COLUMNS, IntentRow, NewRecord, RECORD_READ_COLUMNS};
+use super::successors::{self, KnownMachine};
+
+/// The most rows that are read of each kind, except binding ones.
+const MAX_ROWS: u32 = 10_000;
+/// Selects every mention of a run, including those before its intent exists.
+const RUN_IDS_QUERY: &str =
+    "SELECT cluster, run FROM intent UNION ALL SELECT cluster, CAST(body ->> '$.run' AS TEXT) FROM record
+    WHERE kind IN ('command', 'announced') AND json_valid(body)";
+/// Every incident that a record names.
+const INCIDENT_IDS_QUERY: &str =
+    "SELECT cluster, CAST(body ->> '$.incident' AS TEXT) FROM record WHERE kind = 'incident' AND json_valid(body)";
+/// The outcome's text of an intent that a crash left open.
+pub(super) const INTERRUPTED_DETAIL: &str = "the program ended before the outcome was known";
+
+/// The state of earlier processes, as loaded from the journal.
+#[derive(Debug)]
+pub struct LoadedJournal {
+    /// Every intent in the journal, in the order of their reservation.
+    pub intents: Vec<IntentRow>,
+    /// The intents that an earlier process left open and that have not been reported yet. They were marked *unknown*
+    /// just now, or by an earlier open that wrote no `start` row.
+    pub interrupted: Vec<IntentRow>,
+    /// The runs that the previous process began without recording their end, with their cluster: at most 10,000.
+    pub unfinished_runs: Vec<(String, String)>,
+    /// The highest run number that each cluster ever used, whatever its age. So no step's id is used twice.
+    pub last_run: BTreeMap<String, u64>,
+    /// The newest runs with a written end, with their cluster: at most 10,000.
+    pub finished_runs: BTreeSet<(String, String)>,
+    /// The highest incident number in each cluster's records.
+    pub last_incident: BTreeMap<String, u64>,
+    /// The newest route of each cluster.
+    pub routes: BTreeMap<String, RouteBody>,
+    /// The machines that are watched, or were.
+    pub machines: Vec<KnownMachine>,
+    /// Every harm, command and successors row, and the newest 10,000 other rows that show which incidents are open and
+    /// how far escalations have progressed. Oldest first.
+    pub history: Vec<NewRecord>,
+    /// Intents that are damaged or have an unrecognised outcome. They still count against their limits.
+    pub damaged_intents: UnreadableRows,
+    /// Damaged records. If a command or a harm is damaged, its readable part is in force.
+    pub damaged_records: UnreadableRows,
+}
+
+impl LoadedJournal {
+    /// Describes the damaged rows, by table and number; `None` if there are none.
+    #[must_use]
+    pub fn describe_damage(&self) -> Option<String> {
+        let tables = [self.damaged_intents.describe("intent", "rowid"), self.damaged_records.describe("record", "seq")];
+        tables.into_iter().flatten().reduce(|first, second| format!("{first}, {second}"))
+    }
+
+    /// Loads the state. `just_closed` are the intents that were open until now.
+    pub(super) fn load(connection: &Connection, just_closed: Vec<IntentRow>) -> rusqlite::Result<LoadedJournal> {
+        let finished_runs = load_finished_runs(connection)?;
+        let unfinished_runs = load_unfinished_runs(connection, &finished_runs)?;
+        let (intents, damaged_intents) = load_intents(connection)?;
+        Ok(LoadedJournal {
+            interrupted: with_unreported(just_closed, &intents, &unfinished_runs),
+            intents,
+            unfinished_runs,
+            last_run: highest_ids(connection, RUN_IDS_QUERY)?,
+            finished_runs,
+            last_incident: highest_ids(connection, INCIDENT_IDS_QUERY)?,
+            routes: load_routes(connection)?,
+            machines: successors::table::load_machines(connection)?,
+            history: load_history(connection)?,
+            damaged_intents,
+            damaged_records: find_damaged_records(connection)?,
+        })
+    }
+}
+
+/// Returns the steps that were closed just now, and those that an earlier open closed without a later `start` row.
+fn with_unreported(
+    just_closed: Vec<IntentRow>,
+    recent: &[IntentRow],
+    unfinished_runs: &[(String, String)],
+) -> Vec<IntentRow> {
+    let known: BTreeSet<&str> = just_closed.iter().map(|intent| intent.step.as_str()).collect();
+    let is_unreported = |intent: &&IntentRow| {
+        let was_started =
+            || unfinished_runs.iter().any(|(cluster, run)| (cluster, run) == (&intent.cluster, &intent.run));
+        intent.detail.as_deref() == Some(INTERRUPTED_DETAIL) && !known.contains(intent.step.as_str()) && was_started()
+    };
+    let unreported: Vec<_> = recent.iter().filter(is_unreported).cloned().collect();
+    unreported.into_iter().chain(just_closed).collect()
+}
+
+/// The highest number of an id (`R-3`, `I-7`), by cluster.
+fn highest_ids(connection: &Connection, query: &str) -> rusqlite::Result<BTreeMap<String, u64>> {
+    let mut highest = BTreeMap::new();
+    let mut statement = connection.prepare(query)?;
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        let id: Option<String> = row.get(1)?;
+        let number = id.as_deref().map_or(0, successors::id_number);
+        let known: &mut u64 = highest.entry(row::column_text(row, 0)?).or_default();
+        *known = number.max(*known);
+    }
+    Ok(highest)
+}
+
+/// The newest runs with a written end.
+fn load_finished_runs(connection: &Connection) -> rusqlite::Result<BTreeSet<(String, String)>> {
+    let query = "SELECT cluster, CAST(body ->> '$.run' AS TEXT) FROM record WHERE kind = 'run' AND json_valid(body) \
+                 ORDER BY seq DESC LIMIT ?1";
+    Ok(query_runs(connection, query)?.into_iter().collect())
+}
+
+/// The runs that were decided since the newest start and have no written end.
+fn load_unfinished_runs(
+    connection: &Connection,
+    finished: &BTreeSet<(String, String)>,
+) -> rusqlite::Result<Vec<(String, String)>> {
+    let query = "SELECT cluster, CAST(body ->> '$.run' AS TEXT) FROM record WHERE kind = 'decision' AND json_valid(body) \
+                 AND seq > (SELECT coalesce(max(seq), 0) FROM record WHERE kind = 'start') ORDER BY seq LIMIT ?1";
+    Ok(query_runs(connection, query)?.into_iter().filter(|run| !finished.contains(run)).collect())
+}
+
+/// The clusters and runs that a query returns. Its one parameter is the limit. Bodies without a run are skipped.
+fn query_runs(connection: &Connection, query: &str) -> rusqlite::Result<Vec<(String, String)>> {
+    let mut statement = connection.prepare(query)?;
+    let rows =
+        statement.query_map([MAX_ROWS], |row| Ok((row::column_text(row, 0)?, row.get::<_, Option<String>>(1)?)))?;
+    rows.filter_map(|row| row.map(|(cluster, run)| Some((cluster, run?))).transpose()).collect()
+}
+
+/// Loads the newest rows about incidents, runs and findings, and every harm, command and successors row. Skips bodies
+/// that are not JSON. Harms have no limit here, because a harm stops all actions until an operator acknowledges it.
+fn load_history(connection: &Connection) -> rusqlite::Result<Vec<NewRecord>> {
+    let query = "SELECT cluster, at_ms, kind, body FROM (
+            SELECT * FROM (SELECT seq, cluster, at_ms, kind, body FROM record
+                           WHERE kind IN ('incident', 'run', 'finding') ORDER BY seq DESC LIMIT ?1)
+            UNION ALL
+            SELECT seq, cluster, at_ms, kind, body FROM record WHERE kind IN ('harm', 'command', 'heirs')
+        ) ORDER BY seq";
+    let mut statement = connection.prepare(query)?;
+    let rows = statement.query_map([MAX_ROWS], parse_record)?;
+    rows.filter_map(Result::transpose).collect()
+}
+
+/// The newest route of each cluster. Bodies that are not JSON are skipped.
+fn load_routes(connection: &Connection) -> rusqlite::Result<BTreeMap<String, RouteBody>> {
+    let query = "SELECT cluster, at_ms, kind, body, max(seq) FROM record WHERE kind = 'route' AND json_valid(body) \
+                 GROUP BY cluster";
+    let mut statement = connection.prepare(query)?;
+    let mut routes = BTreeMap::new();
+    for row in statement.query_map([], parse_record)? {
+        if let Some(NewRecord { cluster, body: RecordBody::Route(route), .. }) = row? {
+            routes.insert(cluster, route);
+        }
+    }
+    Ok(routes)
+}
+
+/// One record: cluster, time, kind and body. If damaged bytes are not valid text, the readable part counts.
+fn parse_record(row: &Row<'_>) -> rusqlite::Result<Option<NewRecord>> {
+    let (cluster, at_ms, kind) = (row::column_text(row, 0)?, row.get(1)?, row::column_text(row, 2)?);
+    let json = serde_json::from_str(&row::column_text(row, 3)?).ok();
+    Ok(json.map(|json| NewRecord { cluster, at_ms, body: RecordBody::from_columns(&kind, &json) }))
+}
+
+/// Every intent in the journal, the oldest first, and the damaged ones. Which of them still count depends on the time,
+/// and is not decided here.
+fn load_intents(connection: &Connection) -> rusqlite::Result<(Vec<IntentRow>, UnreadableRows)> {
+    let mut statement = connection.prepare(&format!("SELECT {INTENT_READ_COLUMNS} FROM intent ORDER BY rowid DESC"))?;
+    let (mut intents, mut damaged) = (Vec::new(), UnreadableRows::default());
+    let mut rows = statement.query([])?;
+    while let Some(row) = rows.next()? {
+        let (intent, intact) = row::read_intent(row)?;
+        if !intact {
+            damaged.add(row.get("rowid")?);
+        }
+        intents.push(intent);
+    }
+    intents.reverse();
+    Ok((intents, damaged))
+}
+
+/// The damaged records.
+fn find_damaged_records(connection: &Connection) -> rusqlite::Result<UnreadableRows> {
+    let mut statement = connection.prepare(&format!("SELECT {RECORD_READ_COLUMNS} FROM record ORDER BY seq DESC"))?;
+    let (mut damaged, mut rows) = (UnreadableRows::default(), statement.query([])?);
+    while let Some(row) = rows.next()? {
+        if !row::is_record_intact(row)? {
+            damaged.add(row.get("seq")?);
+        }
+    }
+    Ok(damaged)
+}

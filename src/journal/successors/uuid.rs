@@ -1,0 +1,75 @@
+//! Recognises a machine by its firmware UUID, whatever its name and address are now.
+//!
+//! Clones of a VM may share a UUID. A UUID match therefore transfers only state that blocks an action, and the earlier
+//! node keeps that state too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{ClusterSuccessor, KnownMachine, SuccessorsBody};
+
+/// The most UUIDs kept per node. Includes those of earlier machines, which may return under another name.
+const MAX_UUIDS: usize = 4;
+
+/// What a firmware reports if its maker has set no UUID: the two values of the SMBIOS specification, and that of AMI.
+const PLACEHOLDER_UUIDS: [&str; 3] = [
+    "00000000-0000-0000-0000-000000000000",
+    "ffffffff-ffff-ffff-ffff-ffffffffffff",
+    "03000200-0400-0500-0006-000700080009",
+];
+
+impl KnownMachine {
+    /// Whether `uuid` is valid and the node has not reported it yet.
+    #[must_use]
+    pub fn is_new_uuid(&self, uuid: &str) -> bool {
+        let is_uuid = uuid.len() == 36 && uuid.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+        is_uuid && !PLACEHOLDER_UUIDS.contains(&uuid) && !self.uuids.iter().any(|known| known == uuid)
+    }
+
+    pub(super) fn add_uuid(&mut self, uuid: &str) {
+        if self.is_new_uuid(uuid) {
+            self.uuids.push(uuid.to_owned());
+            self.uuids.drain(..self.uuids.len().saturating_sub(MAX_UUIDS));
+        }
+    }
+}
+
+/// Records this UUID for `known[at]`. The node inherits from every other node that had the UUID, and its cluster from
+/// theirs. For `last_run`, see [`SuccessorsBody::last_run`].
+#[must_use]
+pub fn match_by_uuid(known: &mut [KnownMachine], index: usize, uuid: &str, last_run: u64) -> SuccessorsBody {
+    let Some(machine) = known.get_mut(index).filter(|machine| machine.is_new_uuid(uuid)) else {
+        return SuccessorsBody::default();
+    };
+    machine.add_uuid(uuid);
+    let (to, name) = (machine.cluster.clone(), machine.node.clone());
+    let had_uuid = |earlier: &KnownMachine| {
+        earlier.uuids.iter().any(|known_uuid| known_uuid == uuid) && (&earlier.cluster, &earlier.node) != (&to, &name)
+    };
+    let clusters: BTreeSet<&String> =
+        known.iter().filter(|earlier| had_uuid(earlier)).map(|earlier| &earlier.cluster).collect();
+    let successor = |from: &String| {
+        let cluster_nodes = || known.iter().filter(|earlier| earlier.cluster == *from && !earlier.node.is_empty());
+        // The other nodes of the same cluster keep their identity, and therefore their acknowledgements.
+        let unchanged =
+            cluster_nodes().filter(|_| *from == to).map(|earlier| (earlier.node.clone(), vec![earlier.node.clone()]));
+        // With two names, nothing that allows an action goes to either.
+        let names = |earlier: &KnownMachine| (earlier.node.clone(), vec![name.clone(), earlier.node.clone()]);
+        let nodes: BTreeMap<_, _> =
+            unchanged.chain(cluster_nodes().filter(|earlier| had_uuid(earlier)).map(names)).collect();
+        ClusterSuccessor {
+            from: from.clone(),
+            to: to.clone(),
+            certain: *from == to || !cluster_nodes().any(|earlier| earlier.watched),
+            nodes,
+        }
+    };
+    let successors: Vec<ClusterSuccessor> = clusters.into_iter().map(successor).collect();
+    // A removed cluster continues under the new name, including the nodes that have not responded yet.
+    for earlier in known
+        .iter_mut()
+        .filter(|earlier| successors.iter().any(|successor| successor.certain && successor.from == earlier.cluster))
+    {
+        earlier.cluster.clone_from(&to);
+    }
+    SuccessorsBody { last_run, successors, ..SuccessorsBody::default() }
+}

@@ -1,0 +1,200 @@
+//! Tests what the journal prunes, and that pruning does not depend on any clock.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use defib_base::clock::BootTime;
+use defib_engine::ledger::LONGEST_WINDOW;
+use defib_engine::record::{JournalRecord, RecordedCommand};
+use defib_engine::regression::{Regression, RegressionKind};
+use proptest::collection::vec;
+use proptest::prelude::*;
+
+use super::*;
+
+#[test]
+fn prunes_rows_over_the_limit_incrementally() {
+    let limits = RetentionLimits { records: 50, commands: 10, intents: 20, ..RetentionLimits::default() };
+    let dir = temp_journal_dir();
+    let opened = open_with_limits(dir.path(), NOW, limits);
+    write_batch(&opened.journal, record_batch((0..600).map(|number| test_record(number, NOW.0)).collect())).unwrap();
+    let finished =
+        |number| IntentRow { outcome: Some(IntentOutcome::Done), ..intent_row(&format!("s{number}"), NOW.0) };
+    write_batch(&opened.journal, intent_batch((0..600).map(finished).collect())).unwrap();
+    drop(opened);
+    (0..2).for_each(|_| drop(open_with_limits(dir.path(), NOW, limits)));
+    let reader = JournalReader::open(dir.path()).unwrap();
+    assert_eq!(reader.recent_records(1_000, None, &[]).unwrap().rows.len(), 50);
+    let remaining = reader.intents(1_000).unwrap().rows;
+    assert_eq!((remaining.len(), remaining[0].step.as_str()), (20, "s599"), "the newest stay");
+}
+
+#[test]
+fn nearly_full_file_is_pruned_for_new_rows() {
+    let dir = temp_journal_dir();
+    let opened = open_with_limits(dir.path(), NOW, RetentionLimits { pages: 400, ..RetentionLimits::default() });
+    for number in 0..2_000 {
+        let row = NewRecord {
+            body: raw_body("finding", json!({ "number": number, "fill": "x".repeat(1_000) })),
+            ..test_record(number, NOW.0)
+        };
+        write_batch(&opened.journal, record_batch(vec![row])).unwrap();
+    }
+    let reader = JournalReader::open(dir.path()).unwrap();
+    let page = reader.recent_records(10_000, None, &[]).unwrap();
+    assert!((256..1_500).contains(&page.rows.len()), "{}", page.rows.len());
+    assert_eq!(page.rows[0].json["number"], 1_999);
+}
+
+#[test]
+fn a_clock_that_is_ahead_hides_no_reservation_of_another_boot() {
+    let dir = temp_journal_dir();
+    let opened = open_journal(dir.path());
+    let row = |run: &str, at_ms| IntentRow { run: run.to_owned(), ..intent_row(run, at_ms) };
+    // A VM keeps its priority until it is removed explicitly.
+    let vm_priority = IntentRow { action: "prioritise-vm".to_owned(), ..row("R-0", NOW.0 - 400 * DAY_MS) };
+    write_batch(&opened.journal, intent_batch(vec![vm_priority, row("R-1", NOW.0 - 40 * DAY_MS), row("R-2", NOW.0)]))
+        .unwrap();
+    drop(opened);
+    let restored_runs = |now: i64| {
+        let saved = restore::load_saved_state(&Journal::open(dir.path(), UnixMs(now)).unwrap(), None);
+        saved.reservations.iter().map(|reservation| reservation.run.clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(restored_runs(NOW.0 + 300 * DAY_MS), ["R-0", "R-2"]);
+    assert_eq!(restored_runs(NOW.0 - 300 * DAY_MS), ["R-0", "R-1", "R-2"]);
+}
+
+/// An event that affects a journal or its clocks.
+#[derive(Clone, Debug)]
+enum JournalTestEvent {
+    /// Offsets the wall clock from the true time by this many days.
+    SetClock(i64),
+    /// This many hours pass.
+    AdvanceHours(u64),
+    /// A step is reserved in this cluster.
+    Reserve(u8),
+    Pause(u8),
+    Resume(u8),
+    Harm(u8),
+    Acknowledge(u8),
+    /// This many findings are written.
+    Flood(usize),
+    /// The process restarts.
+    Restart,
+}
+
+fn arb_event() -> impl Strategy<Value = JournalTestEvent> {
+    prop_oneof![
+        2 => (-1_000_i64..1_000).prop_map(JournalTestEvent::SetClock),
+        2 => (0_u64..200).prop_map(JournalTestEvent::AdvanceHours),
+        3 => (0_u8..3).prop_map(JournalTestEvent::Reserve),
+        2 => (0_u8..3).prop_map(JournalTestEvent::Pause),
+        1 => (0_u8..3).prop_map(JournalTestEvent::Resume),
+        2 => (0_u8..3).prop_map(JournalTestEvent::Harm),
+        1 => (0_u8..3).prop_map(JournalTestEvent::Acknowledge),
+        1 => (256_usize..300).prop_map(JournalTestEvent::Flood),
+        3 => Just(JournalTestEvent::Restart),
+    ]
+}
+
+/// The state that a restart must restore. Times are true elapsed hours.
+#[derive(Default)]
+struct ExpectedState {
+    hours: u64,
+    /// The error of the wall clock, in days.
+    clock_skew_days: i64,
+    reserved: Vec<(String, u64)>,
+    paused: BTreeSet<String>,
+    harmed: BTreeSet<String>,
+}
+
+impl ExpectedState {
+    fn wall_time(&self) -> UnixMs {
+        UnixMs(NOW.0 + self.clock_skew_days * DAY_MS + i64::try_from(self.hours).unwrap() * 3_600_000)
+    }
+
+    fn boot(&self) -> BootTime {
+        BootTime { id: "b".to_owned(), uptime: Duration::from_secs(self.hours * 3_600) }
+    }
+
+    /// Asserts that everything still in effect is restored, regardless of the clocks.
+    fn assert_restored(&self, opened: &OpenedJournal) {
+        let saved = restore::load_saved_state(opened, Some(&self.boot()));
+        let restored: BTreeSet<&str> = saved.reservations.iter().map(|reservation| reservation.run.as_str()).collect();
+        for (run, at) in &self.reserved {
+            let counts = Duration::from_secs((self.hours - at) * 3_600) <= LONGEST_WINDOW;
+            assert_eq!(restored.contains(run.as_str()), counts, "{run}, of hour {at}, at hour {}", self.hours);
+        }
+        assert_eq!(saved.pauses.keys().cloned().collect::<BTreeSet<_>>(), self.paused, "pauses");
+        assert_eq!(saved.harm.keys().cloned().collect::<BTreeSet<_>>(), self.harmed, "harms");
+    }
+
+    fn apply(&mut self, journal: &Journal, event: &JournalTestEvent) {
+        let (at, boot) = (self.wall_time(), self.boot());
+        let write_record = |cluster: u8, entry: &JournalRecord| {
+            let row = records::to_row(entry, &format!("c{cluster}"), at, Some(&boot));
+            write_batch(journal, record_batch(vec![row])).unwrap();
+            format!("c{cluster}")
+        };
+        let command = |order| JournalRecord::Command { operator: "kim".to_owned(), command: order };
+        let (playbook, node) = ("restart-kubelet".to_owned(), "cp1".to_owned());
+        match *event {
+            JournalTestEvent::SetClock(days) => self.clock_skew_days = days,
+            JournalTestEvent::AdvanceHours(hours) => self.hours += hours,
+            JournalTestEvent::Reserve(cluster) => {
+                let run = format!("R-{}", self.reserved.len() + 1);
+                let row = IntentRow {
+                    run: run.clone(),
+                    cluster: format!("c{cluster}"),
+                    reserved_boot: Some(boot),
+                    ..intent_row(&format!("c{cluster}/{run}/1"), at.0)
+                };
+                write_batch(journal, intent_batch(vec![row])).unwrap();
+                self.reserved.push((run, self.hours));
+            }
+            JournalTestEvent::Pause(cluster) => {
+                let (reason, until) = ("racks".to_owned(), at.after(Duration::from_secs(60)));
+                self.paused.insert(write_record(
+                    cluster,
+                    &command(RecordedCommand::Pause { reason, until, all_clusters: false }),
+                ));
+            }
+            JournalTestEvent::Resume(cluster) => {
+                drop(self.paused.remove(&write_record(cluster, &command(RecordedCommand::Resume))))
+            }
+            JournalTestEvent::Harm(cluster) => {
+                let harm = Regression { run: "R-1".to_owned(), playbook, node, loss: RegressionKind::ApiAvailability };
+                self.harmed.insert(write_record(cluster, &JournalRecord::Harm(harm)));
+            }
+            JournalTestEvent::Acknowledge(cluster) => {
+                self.harmed.remove(&write_record(cluster, &command(RecordedCommand::Ack { playbook, node })));
+            }
+            JournalTestEvent::Flood(count) => {
+                write_batch(journal, record_batch((0..count).map(|number| test_record(number, at.0)).collect()))
+                    .unwrap();
+            }
+            JournalTestEvent::Restart => {}
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn active_restrictions_survive_clock_changes(events in vec(arb_event(), 1..40)) {
+        let limits = RetentionLimits { records: 30, commands: 2, intents: 1_000, ..RetentionLimits::default() };
+        let (dir, mut expected) = (temp_journal_dir(), ExpectedState::default());
+        let mut opened = open_with_limits(dir.path(), NOW, limits);
+        for event in events {
+            expected.apply(&opened.journal, &event);
+            if matches!(event, JournalTestEvent::Restart) {
+                drop(opened);
+                opened = open_with_limits(dir.path(), expected.wall_time(), limits);
+                expected.assert_restored(&opened);
+            }
+        }
+        drop(opened);
+        expected.assert_restored(&open_with_limits(dir.path(), expected.wall_time(), limits));
+    }
+}

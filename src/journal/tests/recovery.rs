@@ -1,0 +1,215 @@
+//! Tests the state that the next process recovers from the journal.
+
+use defib_engine::finding::FindingKey;
+use defib_engine::ledger::RunEffect;
+use defib_engine::record::{IncidentState, JournalRecord, RecordedCommand, RunOutcome, UnresolvedFindings};
+use defib_engine::saved::SavedState;
+
+use super::*;
+
+#[test]
+fn intents_survive_reopening() {
+    let dir = temp_journal_dir();
+    let opened = open_journal(dir.path());
+    assert!(opened.memory.intents.is_empty() && opened.memory.interrupted.is_empty());
+    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0)])).unwrap();
+    write_batch(&opened.journal, outcome_batch("s1")).unwrap();
+    drop(opened);
+
+    let opened = open_journal(dir.path());
+    assert!(opened.memory.interrupted.is_empty());
+    let row = &opened.memory.intents[0];
+    assert_eq!((row.outcome, row.detail.as_deref()), (Some(IntentOutcome::Done), Some("ok")));
+    assert_eq!(row.ended_at_ms, Some(NOW.0));
+}
+
+#[test]
+fn only_runs_with_an_end_record_are_ended_after_restart() {
+    let live = temp_journal_dir();
+    let opened = open_journal(live.path());
+    let second_intent = IntentRow { run: "run-2".to_owned(), ..intent_row("s2", NOW.0 - 2_000) };
+    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0 - 5_000), second_intent])).unwrap();
+    write_batch(&opened.journal, outcome_batch("s1")).unwrap();
+    write_batch(&opened.journal, outcome_batch("s2")).unwrap();
+    let end_record = |cluster: &str, run: &str| {
+        let body = json!({"run": run, "state": "failed", "text": "apiserver-down cp1 is not gone"});
+        NewRecord { cluster: cluster.to_owned(), body: raw_body("run", body), ..test_record(0, NOW.0) }
+    };
+    write_batch(&opened.journal, record_batch(vec![end_record("lab", "run-1"), end_record("home", "run-2")])).unwrap();
+    drop(opened);
+    let saved = restore::load_saved_state(&open_journal(live.path()), None);
+    let run_ended: Vec<_> = saved
+        .reservations
+        .iter()
+        .map(|reservation| (reservation.run.as_str(), reservation.effect == RunEffect::Ended))
+        .collect();
+    assert_eq!(run_ended, [("run-1", true), ("run-2", false)], "the run of another cluster is another");
+}
+
+#[test]
+fn unfinished_run_is_reported_to_next_process_only() {
+    let live = temp_journal_dir();
+    let opened = open_journal(live.path());
+    let run_record = |cluster: &str, kind: &str, run: &str| {
+        let body = json!({"run": run, "state": "recovered", "text": "gone"});
+        NewRecord { cluster: cluster.to_owned(), body: raw_body(kind, body), ..test_record(0, NOW.0) }
+    };
+    let start = || run_record("", "start", "");
+    let unfinished_runs = |opened: &OpenedJournal| {
+        opened
+            .memory
+            .unfinished_runs
+            .iter()
+            .map(|(cluster, run)| format!("{cluster}/{run}"))
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
+    let begun = [
+        start(),
+        run_record("lab", "decision", "R-1"),
+        run_record("home", "decision", "R-1"),
+        run_record("lab", "decision", "R-2"),
+    ];
+    write_batch(&opened.journal, record_batch(begun.into())).unwrap();
+    write_batch(&opened.journal, record_batch(vec![run_record("lab", "run", "R-1"), test_record(1, NOW.0)])).unwrap();
+    drop(opened);
+    let opened = open_journal(live.path());
+    assert_eq!(unfinished_runs(&opened), "home/R-1 lab/R-2");
+    write_batch(&opened.journal, record_batch(vec![start()])).unwrap();
+    drop(opened);
+    assert_eq!(unfinished_runs(&open_journal(live.path())), "");
+}
+
+#[test]
+fn restores_open_incidents_and_unresolved_runs() {
+    let key = |rule: &str, node: &str| defib_engine::diagnosis::find_rule(rule).unwrap().finding_key(&node.to_owned());
+    let (down, hung) = (key("apiserver-down", "cp1"), key("etcd-member-hung", "cp2"));
+    let incident = |id: &str, state, keys: &[&FindingKey]| JournalRecord::Incident {
+        incident: id.to_owned(),
+        state,
+        root: keys.first().map(|key| (*key).clone()),
+        findings: keys.iter().map(|key| (*key).clone()).collect(),
+        text: String::new(),
+    };
+    let failed_run = |playbook: &str, node: &str, key: &FindingKey| JournalRecord::Run {
+        run: "R-1".to_owned(),
+        state: RunOutcome::Failed,
+        text: String::new(),
+        unresolved: Some(UnresolvedFindings {
+            playbook: playbook.to_owned(),
+            node: node.to_owned(),
+            findings: [key.clone()].into(),
+        }),
+    };
+    let ack = RecordedCommand::Ack { playbook: "reboot-hung-etcd".to_owned(), node: "cp2".to_owned() };
+    let history = [
+        incident("I-1", IncidentState::Open, &[&down]),
+        incident("I-2", IncidentState::Open, &[&hung]),
+        incident("I-1", IncidentState::Recovering, &[&down, &hung]),
+        incident("I-2", IncidentState::Closed, &[]),
+        failed_run("restart-kubelet", "cp1", &down),
+        failed_run("reboot-hung-etcd", "cp2", &hung),
+        failed_run("another", "cp2", &hung),
+        JournalRecord::Command { operator: "kim".to_owned(), command: ack },
+    ];
+    let live = temp_journal_dir();
+    let opened = open_journal(live.path());
+    let row = |record: &JournalRecord| records::to_row(record, "lab", NOW, None);
+    write_batch(&opened.journal, record_batch(history.iter().map(row).collect())).unwrap();
+    // Malformed rows and rows with an unknown finding are skipped.
+    let malformed = json!({"incident": "I-3", "root": "gone", "findings": 7});
+    let malformed = NewRecord { body: raw_body("incident", malformed), ..row(&history[0]) };
+    write_batch(&opened.journal, record_batch(vec![malformed])).unwrap();
+    drop(opened);
+    let saved = restore::load_saved_state(&open_journal(live.path()), None);
+    let open_incidents = saved.incidents.get("lab").unwrap();
+    assert_eq!(
+        open_incidents
+            .iter()
+            .map(|saved_incident| (saved_incident.id.as_str(), saved_incident.findings.len()))
+            .collect::<Vec<_>>(),
+        [("I-1", 2)]
+    );
+    let unresolved_playbooks = |saved: &SavedState| {
+        saved.unresolved.get("lab").into_iter().flatten().map(|run| run.playbook.clone()).collect()
+    };
+    let found: Vec<String> = unresolved_playbooks(&saved);
+    assert_eq!(found, ["restart-kubelet"], "an acknowledgement ends the whole escalation on its node");
+    // The unresolved run is dropped when its finding clears.
+    let opened = open_journal(live.path());
+    let cleared = JournalRecord::Finding {
+        key: down,
+        opened: false,
+        flapping: false,
+        text: String::new(),
+        vm_id: None,
+        busiest_guest_id: None,
+        template_vars: [].into(),
+    };
+    write_batch(&opened.journal, record_batch(vec![row(&cleared)])).unwrap();
+    drop(opened);
+    let found: Vec<String> = unresolved_playbooks(&restore::load_saved_state(&open_journal(live.path()), None));
+    assert!(found.is_empty(), "{found:?}");
+}
+
+#[test]
+fn opens_journal_with_numeric_run_id() {
+    let live = temp_journal_dir();
+    let opened = open_journal(live.path());
+    let malformed = ["run", "incident", "announced", "command", "finding", "route"].map(|kind| NewRecord {
+        body: raw_body(
+            kind,
+            json!({"run": 7, "incident": 8.5, "command": 9, "finding": {}, "change": "cleared", "left": [1]}),
+        ),
+        ..test_record(0, NOW.0)
+    });
+    write_batch(&opened.journal, record_batch(malformed.to_vec())).unwrap();
+    drop(opened);
+    let saved = restore::load_saved_state(&open_journal(live.path()), None);
+    assert!(saved.incidents.is_empty() && saved.unresolved.is_empty(), "{saved:?}");
+}
+
+#[test]
+fn crash_leaves_counted_intent_with_unknown_outcome() {
+    let live = temp_journal_dir();
+    let opened = open_journal(live.path());
+    write_batch(&opened.journal, intent_batch(vec![intent_row("s1", NOW.0 - 5_000)])).unwrap();
+    let copy = crash_copy(live.path());
+
+    let reopened = open_journal(copy.path());
+    assert_eq!(reopened.memory.interrupted.len(), 1);
+    assert_eq!(reopened.memory.intents, reopened.memory.interrupted);
+    assert_eq!(reopened.memory.interrupted[0].outcome, Some(IntentOutcome::Unknown));
+    assert_eq!(reopened.memory.interrupted[0].reserved_at_ms, NOW.0 - 5_000);
+    assert!(reopened.memory.interrupted[0].detail.as_deref().unwrap().contains("ended before"));
+    // A late outcome does not change an intent that was already closed.
+    assert!(
+        matches!(write_batch(&reopened.journal, outcome_batch("s1")), Err(JournalError::NoIntent(step)) if step == "s1")
+    );
+    drop(reopened);
+    assert!(open_journal(copy.path()).memory.interrupted.is_empty());
+}
+
+#[test]
+fn interrupted_steps_are_reported_until_next_start_record() {
+    let live = temp_journal_dir();
+    let opened = open_journal(live.path());
+    let body = raw_body("decision", json!({"run": "run-1"}));
+    let decided = NewRecord { cluster: "lab".to_owned(), body, ..test_record(0, NOW.0) };
+    let batch = WriteBatch { records: vec![decided], ..intent_batch(vec![intent_row("s1", NOW.0 - 5_000)]) };
+    write_batch(&opened.journal, batch).unwrap();
+    let copy = crash_copy(live.path());
+
+    let steps =
+        |opened: &OpenedJournal| opened.memory.interrupted.iter().map(|row| row.step.clone()).collect::<Vec<_>>();
+    assert_eq!(steps(&open_journal(copy.path())), ["s1"]);
+    let reopened = open_journal(copy.path());
+    assert_eq!(steps(&reopened), ["s1"], "the first told nobody");
+    write_batch(
+        &reopened.journal,
+        record_batch(vec![NewRecord { body: raw_body("start", json!({})), ..test_record(0, NOW.0) }]),
+    )
+    .unwrap();
+    drop(reopened);
+    assert!(steps(&open_journal(copy.path())).is_empty());
+}

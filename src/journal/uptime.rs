@@ -1,0 +1,63 @@
+//! Daily uptime: for each cluster and day, how long defib monitored it and how much of that time was an outage.
+//!
+//! These rows outlive the records of their day and follow a renamed cluster.
+
+use rusqlite::{Connection, params};
+
+use super::row::column_text;
+use super::successors::SuccessorsBody;
+
+/// Adds to an existing row. The cap keeps a day at 24 hours if the clock is set back or two clusters are merged.
+const ON_CONFLICT_ADD: &str = "ON CONFLICT (cluster, day) DO UPDATE SET
+    watched_minutes = min(1440, watched_minutes + excluded.watched_minutes),
+    outage_minutes = min(1440, outage_minutes + excluded.outage_minutes)";
+
+/// One day of one cluster, or a part of it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct DailyUptime {
+    pub cluster: String,
+    /// Days since 1970, in UTC.
+    pub day: i64,
+    /// How long defib ran and knew the cluster's state.
+    pub watched_minutes: f64,
+    /// How much of that the state was *outage*.
+    pub outage_minutes: f64,
+}
+
+/// Adds `parts` to their days, and keeps only the `max_rows` most recently created rows.
+pub(super) fn add(connection: &Connection, parts: &[DailyUptime], max_rows: i64) -> rusqlite::Result<()> {
+    let mut insert = connection.prepare(&format!("INSERT INTO day VALUES (?, ?, ?, ?) {ON_CONFLICT_ADD}"))?;
+    for DailyUptime { cluster, day, watched_minutes, outage_minutes } in parts {
+        insert.execute(params![cluster, day, watched_minutes, outage_minutes])?;
+    }
+    connection.execute("DELETE FROM day WHERE rowid <= (SELECT max(rowid) FROM day) - ?", [max_rows]).map(drop)
+}
+
+/// Moves the days of each removed cluster to its certain successors.
+pub(super) fn inherit(connection: &Connection, row: &SuccessorsBody) -> rusqlite::Result<()> {
+    let moves = || {
+        row.successors
+            .iter()
+            .filter(|successor| successor.certain && row.successors.iter().all(|other| other.to != successor.from))
+    };
+    let copy = "INSERT INTO day SELECT ?2, day, watched_minutes, outage_minutes FROM day WHERE cluster = ?1";
+    for successor in moves() {
+        connection.execute(&format!("{copy} {ON_CONFLICT_ADD}"), [&successor.from, &successor.to])?;
+    }
+    moves()
+        .try_for_each(|successor| connection.execute("DELETE FROM day WHERE cluster = ?", [&successor.from]).map(drop))
+}
+
+/// The days of a cluster from this day on, the oldest first.
+pub(super) fn load_since(connection: &Connection, cluster: &str, day: i64) -> rusqlite::Result<Vec<DailyUptime>> {
+    let from_row = |row: &rusqlite::Row<'_>| {
+        Ok(DailyUptime {
+            cluster: column_text(row, 0)?,
+            day: row.get(1)?,
+            watched_minutes: row.get(2)?,
+            outage_minutes: row.get(3)?,
+        })
+    };
+    let mut statement = connection.prepare("SELECT * FROM day WHERE cluster = ? AND day >= ? ORDER BY day")?;
+    statement.query_map(params![cluster, day], from_row)?.collect()
+}
