@@ -46,6 +46,7 @@ use defib_engine::time::{ClockReading, MonotonicTime};
 use thiserror::Error;
 use tokio::sync::mpsc;
 
+use crate::api_fallback::ApiFallbacks;
 use crate::clock::Clock;
 use crate::compose;
 use crate::config::Config;
@@ -53,8 +54,7 @@ use crate::driver::Driver;
 use crate::hub::Hub;
 use crate::journal::body::{StartBody, TextBody};
 use crate::journal::{JournalError, NewRecord, RecordBody, WriteBatch};
-use crate::lifeline::Lifelines;
-use crate::logs::Folder;
+use crate::logs::LogDirectory;
 use crate::metrics;
 use crate::sanitize::format_error_chain;
 use crate::web::{self, Listening};
@@ -158,7 +158,7 @@ pub async fn run(
     let recorder = metrics::install()?;
     // This comes first: after a crash, clients that reconnect use the same route as before.
     let routes = &kept.binding.saved(clock.now()).routes;
-    let lifelines = Lifelines::start(&config.clusters, routes).map_err(DaemonError::Lifelines)?;
+    let lifelines = ApiFallbacks::start(&config.clusters, routes).map_err(DaemonError::Lifelines)?;
     let listener =
         web::bind(config.listen).await.map_err(|source| DaemonError::Listen { address: config.listen, source })?;
     let mut listening = Listening::new(listener, recorder, &config.host_names).map_err(DaemonError::Token)?;
@@ -185,7 +185,7 @@ pub async fn once(
     }
     // Only now: for the journal, the other clusters are still there.
     config.clusters.retain(|one| one.name == cluster);
-    round(config, playbooks, print, kept, (Lifelines::default(), None), ends).await.map(drop)
+    round(config, playbooks, print, kept, (ApiFallbacks::default(), None), ends).await.map(drop)
 }
 
 /// Starts everything around the loop, and runs the loop.
@@ -194,7 +194,7 @@ async fn round(
     playbooks: Vec<Playbook>,
     print: impl FnMut(&NewRecord) + Send + 'static,
     kept: Kept,
-    (lifelines, listening): (Lifelines, Option<Listening>),
+    (lifelines, listening): (ApiFallbacks, Option<Listening>),
     mut ends: Ends,
 ) -> Result<Left, DaemonError> {
     let Kept { clock, journal, mut binding, watched, heirs, interrupted, unended, damaged, lived_until_ms } = kept;
@@ -243,7 +243,7 @@ async fn round(
     };
     let Program { hub, mut questions, mut answered, mut driver, begins, _served } = Program::new(parts, outside)?;
     driver.ports.append(watched);
-    logs::move_folders(&Folder::beside(&config.journal_dir), &heirs);
+    logs::move_folders(&LogDirectory::in_journal_dir(&config.journal_dir), &heirs);
     if without_journal.is_none() {
         tokio::spawn(own::live(config.journal_dir.clone()));
     }

@@ -6,15 +6,15 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use crate::client::credential::{Credential, CredentialError};
-use crate::client::tls::{Files, TlsError};
+use crate::api_fallback::kubeconfig::{self, FallbackKubeconfigError};
+use crate::client::credential::{ConfigFileCredential, CredentialError};
+use crate::client::tls::{PemCredentialLoader, TlsCredentialError};
 use crate::config::{
     self, CREDENTIALS_DIR_VAR, ClusterConfig, Config, HypervisorConfig, KubernetesCredential, ProxmoxTokenConfig,
     ProxmoxTrust, ReceiverConfig,
 };
 use crate::hypervisor::proxmox::api as proxmox;
-use crate::keys::{self, KeysError};
-use crate::lifeline::kubeconfig::{self, KubeconfigError};
+use crate::metrics_auth::{self, MetricsAuthError};
 use crate::notify::{self, SendError};
 use crate::sanitize::format_error_chain;
 use crate::secret::{self, SecretError, SecretKind};
@@ -75,20 +75,21 @@ pub fn of(config: &Config) -> Vec<Fault> {
         }
         // Silence of Cluster API blocks nothing, so defib goes on as it would without it.
         if let Some(user) = cluster.cluster_api.as_ref().map(|place| &place.management) {
-            for error in Credential::with_server(user).faults() {
+            for error in ConfigFileCredential::with_server(user).errors() {
                 let one = fault(cluster, "cluster-api", &user.kubeconfig, &error);
                 faults.push(Fault { is_warning: is_out_of_time(&error), ..one });
             }
         }
-        if let Some(error @ (KubeconfigError::Foreign(file) | KubeconfigError::Write { file, .. })) =
-            &kubeconfig::obstacle(cluster)
+        if let Some(
+            error @ (FallbackKubeconfigError::ForeignFile(file) | FallbackKubeconfigError::Write { file, .. }),
+        ) = &kubeconfig::check_destination(cluster)
         {
             // The service makes its folder when it starts.
             faults.push(Fault { is_warning: true, ..fault(cluster, "lifeline", file, error) });
         }
-        if let Some(error) = kubeconfig::fault(cluster) {
+        if let Some(error) = kubeconfig::check_source(cluster) {
             let from = cluster.api_fallback.as_ref().and_then(|lifeline| lifeline.kubeconfig.as_ref()?.source.clone());
-            let is_warning = matches!(error, KubeconfigError::Doubtful(_));
+            let is_warning = matches!(error, FallbackKubeconfigError::PossiblyWrongCluster(_));
             faults.push(Fault { is_warning, ..fault(cluster, "lifeline", &from.unwrap_or_default(), &error) });
         }
     }
@@ -97,18 +98,21 @@ pub fn of(config: &Config) -> Vec<Fault> {
 
 /// The certificate has expired, or is not valid yet.
 fn is_out_of_time(error: &CredentialError) -> bool {
-    matches!(error, CredentialError::Tls(TlsError::Expired { .. } | TlsError::NotYet { .. }))
+    matches!(error, CredentialError::Tls(TlsCredentialError::Expired { .. } | TlsCredentialError::NotYetValid { .. }))
 }
 
 /// Problems with the files of `metrics-listen`.
 fn listener(config: &Config) -> Option<Fault> {
     let listen = config.metrics_listen.as_ref()?;
-    let error = keys::fault(listen)?;
-    let is_warning = matches!(error, KeysError::Tls(TlsError::Expired { .. } | TlsError::NotYet { .. }));
+    let error = metrics_auth::check_metrics_auth(listen)?;
+    let is_warning = matches!(
+        error,
+        MetricsAuthError::Tls(TlsCredentialError::Expired { .. } | TlsCredentialError::NotYetValid { .. })
+    );
     let text = format_error_chain(&error);
     let named = match error {
-        KeysError::Tls(error) => file_of(&CredentialError::Tls(error)),
-        KeysError::Token(_) => listen.token_file.clone(),
+        MetricsAuthError::Tls(error) => file_of(&CredentialError::Tls(error)),
+        MetricsAuthError::Token(_) => listen.token_file.clone(),
     };
     let place = named.and_then(|file| place(config, &file)).unwrap_or_else(|| config.file.display().to_string());
     Some(Fault { place, whose: "metrics-listen serves nobody".to_owned(), text, blinds: None, is_warning })
@@ -189,13 +193,13 @@ fn beneath(config: &Config, HypervisorConfig { name, proxmox }: &HypervisorConfi
     };
     let ca = match &proxmox.trust {
         ProxmoxTrust::Ca(file) => {
-            proxmox::accepting(&proxmox.trust).err().map(|error| fault(file, format_error_chain(&error)))
+            proxmox::tls_config_for(&proxmox.trust).err().map(|error| fault(file, format_error_chain(&error)))
         }
         ProxmoxTrust::Fingerprints(_) => None,
     };
     let secret = |token: &ProxmoxTokenConfig| {
         let ProxmoxTokenConfig { id, secret_file } = token;
-        let text = match proxmox::authorization(token) {
+        let text = match proxmox::authorization_header(token) {
             Err(error) => format_error_chain(&error),
             Ok(_) if private_files::is_world_readable(secret_file) => {
                 format!("every user of this host can read the secret of {id}: run chmod 600 {}", secret_file.display())
@@ -213,14 +217,17 @@ fn beneath(config: &Config, HypervisorConfig { name, proxmox }: &HypervisorConfi
 /// Problems with the credentials of a cluster: the purpose of each, and the file that the configuration names for it.
 fn credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, CredentialError)> {
     let pem = |credential: &config::PemFilePaths| {
-        let faults = Files::new(credential).faults().into_iter().map(CredentialError::Tls).collect();
+        let faults = PemCredentialLoader::new(credential).validate().into_iter().map(CredentialError::Tls).collect();
         (credential.certificate.clone(), faults)
     };
     let kubernetes = cluster.kubernetes.as_ref().map(|access| match access {
         KubernetesCredential::Pem(credential) => pem(credential),
-        KubernetesCredential::Kubeconfig(user) => (user.kubeconfig.clone(), Credential::of_kubeconfig(user).faults()),
+        KubernetesCredential::Kubeconfig(user) => {
+            (user.kubeconfig.clone(), ConfigFileCredential::from_kubeconfig(user).errors())
+        }
     });
-    let talos = cluster.talos.as_ref().map(|talos| (talos.talosconfig.clone(), Credential::new(talos).faults()));
+    let talos =
+        cluster.talos.as_ref().map(|talos| (talos.talosconfig.clone(), ConfigFileCredential::new(talos).errors()));
     let all = [("kubernetes", kubernetes), ("etcd", cluster.etcd.as_ref().map(pem)), ("talos", talos)];
     let each = |(what, found): (&'static str, Option<(PathBuf, Vec<CredentialError>)>)| {
         let (named, faults) = found.unwrap_or_default();
@@ -232,22 +239,22 @@ fn credentials(cluster: &ClusterConfig) -> Vec<(&'static str, PathBuf, Credentia
 /// The file with the fault. `None`: it is the file that the configuration names.
 fn file_of(fault: &CredentialError) -> Option<PathBuf> {
     match fault {
-        CredentialError::Content(_) | CredentialError::Tls(TlsError::Provider) => None,
+        CredentialError::Content(_) | CredentialError::Tls(TlsCredentialError::Provider) => None,
         CredentialError::Read { file, .. } => Some(file.clone()),
         CredentialError::Tls(fault) => match fault {
-            TlsError::Read { file, .. }
-            | TlsError::TooLarge(file)
-            | TlsError::NotPem(file)
-            | TlsError::Binary(file)
-            | TlsError::Broken { file, .. }
-            | TlsError::Without { file, .. }
-            | TlsError::BadCertificate(file)
-            | TlsError::Encrypted(file)
-            | TlsError::Useless { file, .. }
-            | TlsError::Expired { file, .. }
-            | TlsError::NotYet { file, .. }
-            | TlsError::Pair { key: file, .. } => Some(file.clone()),
-            TlsError::Provider => None,
+            TlsCredentialError::Read { file, .. }
+            | TlsCredentialError::TooLarge(file)
+            | TlsCredentialError::NotPem(file)
+            | TlsCredentialError::Binary(file)
+            | TlsCredentialError::MalformedPem { file, .. }
+            | TlsCredentialError::MissingBlock { file, .. }
+            | TlsCredentialError::BadCertificate(file)
+            | TlsCredentialError::EncryptedKey(file)
+            | TlsCredentialError::UnsupportedKey { file, .. }
+            | TlsCredentialError::Expired { file, .. }
+            | TlsCredentialError::NotYetValid { file, .. }
+            | TlsCredentialError::KeyMismatch { key: file, .. } => Some(file.clone()),
+            TlsCredentialError::Provider => None,
         },
     }
 }

@@ -16,7 +16,9 @@ pub use defib_base::{
     awake_time, clock, file, kubeconfig, listener, pem, private_files, promtext, sanitize, secret, subsystem_health,
     user, wall_clock, yaml,
 };
-pub use defib_clusters::{authority, client, clients, execute, hypervisor, keys, lifeline, logs, observe, snapshot};
+pub use defib_clusters::{
+    api_fallback, ca, client, clients, execute, hypervisor, logs, metrics_auth, observe, snapshot,
+};
 pub use defib_config as config;
 pub use defib_config::playbook;
 pub use defib_journal as journal;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use super::{Exit, Output, again, check, out_json, real, runtime, show};
 use crate::api::{Advice, Check, Level, Open, ship_logs};
 use crate::config::{Config, NodeConfig};
-use crate::logs::Folder;
+use crate::logs::LogDirectory;
 use crate::report::{COLUMNS, titled, typed, wrap};
 use defib_engine::diagnosis;
 use defib_engine::observation::ProbeRequirement;
@@ -64,9 +64,10 @@ fn add_the_patch(report: &mut Check, config: &Config) {
     let cluster =
         config.clusters.iter().find(|one| one.name == report.state.cluster && one.satisfies(ProbeRequirement::Logs));
     let Some((cluster, logs)) = cluster.zip(config.logs) else { return };
-    let folder = Folder::beside(&config.journal_dir);
+    let folder = LogDirectory::in_journal_dir(&config.journal_dir);
     // Lines that this user may not read are no reason for the patch.
-    let has_lines = |node: &NodeConfig| !matches!(folder.node(&cluster.name, &node.name).last_ms(), Ok(None));
+    let has_lines =
+        |node: &NodeConfig| !matches!(folder.node_log(&cluster.name, &node.name).last_received_ms(), Ok(None));
     let every_address = cluster.nodes.first().filter(|_| logs.listen.ip().is_unspecified());
     let own = every_address.and_then(|node| own_address(node.address)).unwrap_or(logs.listen.ip());
     ship_logs(&mut report.advice, &cluster.nodes, has_lines, SocketAddr::new(own, logs.listen.port()));

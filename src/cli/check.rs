@@ -23,12 +23,12 @@ use super::credentials::rights;
 use super::{Exit, Output, again, error_line, is_model, known, out_json, real, runtime, show, status};
 use crate::api::{self, Check, Level, State, Watched};
 use crate::awake_time;
-use crate::clients::Clients;
+use crate::clients::FleetClients;
 use crate::clock::Clock;
 use crate::compose;
 use crate::config::Config;
 use crate::driver::{Driver, Ports};
-use crate::observe::Observer;
+use crate::observe::ClusterObserver;
 use crate::report::picture;
 
 /// The timeout for the daemon's answer.
@@ -200,8 +200,8 @@ struct Looker<'a> {
     beside: bool,
     clock: Clock,
     settings: FleetSettings,
-    clients: Arc<Clients>,
-    observer: Arc<Observer>,
+    clients: Arc<FleetClients>,
+    observer: Arc<ClusterObserver>,
     /// Warnings are printed at the first look only.
     warned: bool,
     _pulse: JoinSet<std::convert::Infallible>,
@@ -211,8 +211,8 @@ impl Looker<'_> {
     fn new(config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Looker<'_> {
         let clock = Clock::start();
         let settings = FleetSettings { one_shot: true, ..compose::settings(config, playbooks) };
-        let clients = Arc::new(Clients::new(&config.clusters));
-        let observer = Arc::new(Observer::through(Arc::clone(&clients), &config.network_checks, clock));
+        let clients = Arc::new(FleetClients::new(&config.clusters));
+        let observer = Arc::new(ClusterObserver::with_clients(Arc::clone(&clients), &config.network_checks, clock));
         let mut pulse = JoinSet::new();
         pulse.spawn(awake_time::run_heartbeat());
         Looker { config, beside, clock, settings, clients, observer, warned: false, _pulse: pulse }
@@ -222,7 +222,7 @@ impl Looker<'_> {
         let warns = !std::mem::replace(&mut self.warned, true);
         let Looker { config, beside, clock, settings, clients, observer, .. } = &*self;
         let (mut probes, mut seen) = (JoinSet::new(), Vec::<Observation>::new());
-        for (target, _, kind) in observer.wishes() {
+        for (target, _, kind) in observer.probe_requests() {
             if probes.len() == AT_ONCE {
                 seen.extend(probes.join_next().await.and_then(Result::ok));
             }

@@ -11,10 +11,10 @@ use super::incident::{Found, Which};
 use super::{Exit, Output, again, error_line, out, out_json, quoted, sentence};
 use crate::api::{MODEL, VERSION};
 use crate::config::Config;
-use crate::execute::{EVIDENCE, stem};
+use crate::execute::{EVIDENCE_DIR, evidence_file_stem};
 use crate::file;
 use crate::journal::recording;
-use crate::logs::{Folder, Log};
+use crate::logs::{LogDirectory, NodeLog};
 use crate::past::Past;
 use crate::wall_clock;
 
@@ -49,7 +49,7 @@ struct Kept {
     bytes: u64,
     /// Of [`What::Received`], whose `file` is a folder.
     #[serde(skip)]
-    received: Option<Log>,
+    received: Option<NodeLog>,
 }
 
 /// The content of a file.
@@ -124,7 +124,9 @@ fn print(one: &Kept) -> Exit {
     let printed = match &one.received {
         Some(log) => {
             out(&format!("\n== lines that {} sent", one.node.as_deref().unwrap_or_default()));
-            log.lines().try_for_each(|line| line.map(|line| out(&line.to_string()))).map_err(|error| error.to_string())
+            log.read_all()
+                .try_for_each(|line| line.map(|line| out(&line.to_string())))
+                .map_err(|error| error.to_string())
         }
         None => {
             let bytes = file::read_limited(&one.file, PRINTED_MAX).map_err(|error| error.to_string());
@@ -142,7 +144,7 @@ fn print(one: &Kept) -> Exit {
 
 /// The existing files of the incident's actions, the lines that were kept with it, and its recording.
 fn kept(found: &Found, journal: &Path) -> Vec<Kept> {
-    let entries = std::fs::read_dir(journal.join(EVIDENCE)).into_iter().flatten().flatten();
+    let entries = std::fs::read_dir(journal.join(EVIDENCE_DIR)).into_iter().flatten().flatten();
     let files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     let mut kept: Vec<Kept> = Vec::new();
     let about = |what, node: Option<&str>, at_ms, file: &Path| {
@@ -153,16 +155,18 @@ fn kept(found: &Found, journal: &Path) -> Vec<Kept> {
     let runs = past.cluster(&found.cluster).runs.iter();
     for run in runs.filter(|run| run.decided.1.incident.as_ref() == Some(&found.id)) {
         for (row, step) in &run.steps {
-            let name = stem(&step.step);
+            let name = evidence_file_stem(&step.step);
             for file in files.iter().filter(|file| file.file_stem().is_some_and(|stem| *stem == *name)) {
                 let what = if file.extension().is_some_and(|end| end == "txt") { What::Logs } else { What::Snapshot };
                 kept.extend(about(what, Some(&run.decided.1.node), row.at_ms, file));
             }
         }
     }
-    for (node, log) in Folder::beside(journal).kept(&found.cluster, &found.id).unwrap_or_default() {
+    for (node, log) in
+        LogDirectory::in_journal_dir(journal).list_incident_logs(&found.cluster, &found.id).unwrap_or_default()
+    {
         let one = about(What::Received, Some(&node), found.opened_ms, log.as_ref());
-        kept.extend(one.map(|one| Kept { bytes: log.bytes().unwrap_or(0), received: Some(log), ..one }));
+        kept.extend(one.map(|one| Kept { bytes: log.size_bytes().unwrap_or(0), received: Some(log), ..one }));
     }
     let recording = |name: &String| recording::find_recording(journal, name, &found.id, UnixMs(found.opened_ms));
     let recordings: BTreeSet<PathBuf> = found.stored_names.iter().filter_map(recording).collect();

@@ -24,9 +24,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Exit, error_line, format_error_chain, out, runtime};
-use crate::client::credential::Credential;
-use crate::client::kept::Kept;
-use crate::client::talos::{self as machine, Endpoint, outline};
+use crate::client::credential::ConfigFileCredential;
+use crate::client::credential_cache::CredentialCache;
+use crate::client::talos::{self as machine, TalosEndpoint, read_summary};
 use crate::config::{self, KubeconfigUser, TalosCredential};
 use crate::yaml::YamlErrors;
 use context::Context;
@@ -137,7 +137,7 @@ fn usual_talosconfig() -> Result<PathBuf, String> {
 
 fn draft(typed: &Typed) -> Result<Draft, String> {
     let talosconfig = typed.talosconfig.clone().map_or_else(usual_talosconfig, Ok)?;
-    let outline = outline(&talosconfig, typed.context.as_deref()).map_err(|error| format_error_chain(&error))?;
+    let outline = read_summary(&talosconfig, typed.context.as_deref()).map_err(|error| format_error_chain(&error))?;
     let named = if typed.endpoints.is_empty() { &outline.endpoints } else { &typed.endpoints };
     let nodes = if typed.endpoints.is_empty() { outline.nodes.as_slice() } else { &[] };
     if named.is_empty() {
@@ -172,7 +172,7 @@ fn draft(typed: &Typed) -> Result<Draft, String> {
     });
     // The only context is not written: its name contains the role, and a talosconfig for another role may replace the
     // file. Of several contexts, talosctl may make another one the current one.
-    let named = typed.context.clone().or_else(|| (!outline.only).then(|| outline.context.clone()));
+    let named = typed.context.clone().or_else(|| (!outline.is_only_context).then(|| outline.context.clone()));
     let talos = TalosCredential { context: named, ..talos };
     Ok(Draft { cluster: outline.context, talos, plane, vip, api, folder: folder(&typed.output) })
 }
@@ -218,7 +218,7 @@ fn folder(output: &Path) -> PathBuf {
 async fn addresses(endpoints: &[String], offline: bool, until: Instant) -> (Vec<SocketAddr>, Vec<String>) {
     let (mut addresses, mut unknown) = (Vec::new(), Vec::new());
     for text in endpoints {
-        let Some(endpoint) = Endpoint::read(text) else {
+        let Some(endpoint) = TalosEndpoint::parse(text) else {
             unknown.push(text.clone());
             continue;
         };
@@ -244,10 +244,10 @@ async fn addresses(endpoints: &[String], offline: bool, until: Instant) -> (Vec<
 
 /// The control plane from the first endpoint that answers, or the reason why there is no answer.
 async fn ask(addresses: &[SocketAddr], talos: &TalosCredential, until: Instant) -> Result<Plane, String> {
-    let credential = Arc::new(Kept::new(Credential::new(talos)));
+    let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(talos)));
     let mut asking = JoinSet::new();
     for &address in addresses {
-        let machine = machine::Talos::new(Arc::clone(&credential), address);
+        let machine = machine::TalosClient::new(Arc::clone(&credential), address);
         let left = until.saturating_duration_since(Instant::now());
         asking.spawn(async move { (address, timeout_at(until, machine.etcd_members(left)).await) });
     }
@@ -258,7 +258,7 @@ async fn ask(addresses: &[SocketAddr], talos: &TalosCredential, until: Instant) 
                 Some(nodes) => {
                     // A forwarded port is only valid at the address that forwards it.
                     let own = nodes.iter().any(|node| node.address == address.ip());
-                    let port = if own { address.port() } else { machine::PORT };
+                    let port = if own { address.port() } else { machine::TALOS_API_PORT };
                     return Ok(Plane { nodes, port, told_by: Some(address), left_out: Vec::new() });
                 }
                 None => why.push(format!("{address} names members without addresses")),
@@ -295,7 +295,7 @@ fn guessed(addresses: &[SocketAddr], left_out: Vec<String>) -> Plane {
             nodes.push(Found { name: format!("cp{}", nodes.len() + 1), address: address.ip() });
         }
     }
-    let port = addresses.first().map_or(machine::PORT, SocketAddr::port);
+    let port = addresses.first().map_or(machine::TALOS_API_PORT, SocketAddr::port);
     if let Some(other) = addresses.iter().find(|address| address.port() != port) {
         error_line(&format!(
             "defib: the endpoints have different ports, and a cluster has one: {port} is written, and {other} is not asked there"
@@ -309,7 +309,7 @@ fn api(file: &Path, context: Result<Context, YamlErrors>) -> Result<Api, String>
     let Context { name, server, .. } =
         context.map_err(|problems| format_error_chain(&crate::client::credential::CredentialError::from(problems)))?;
     let user = KubeconfigUser { kubeconfig: file.to_owned(), context: Some(name) };
-    match Credential::of_kubeconfig(&user).faults().first() {
+    match ConfigFileCredential::from_kubeconfig(&user).errors().first() {
         Some(fault) => Err(format_error_chain(fault)),
         None => Ok(Api { user, server: server.ok().flatten() }),
     }

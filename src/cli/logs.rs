@@ -13,7 +13,7 @@ use super::{Exit, Output, again, duration, error_line, known, out, out_json, sai
 use crate::api::VERSION;
 use crate::clock::Clock;
 use crate::config::{ClusterConfig, Config};
-use crate::logs::{Folder, Line, Log, Stream};
+use crate::logs::{LogDirectory, LogLine, LogStream, NodeLog};
 use crate::sanitize::escape_invisible;
 use crate::wall_clock;
 use crate::yaml::suggest_or_list;
@@ -62,7 +62,7 @@ struct Sender {
     /// When its last line came, Unix milliseconds; null: defib has no line of it.
     last_ms: Option<i64>,
     #[serde(skip)]
-    log: Log,
+    log: NodeLog,
     /// An unknown sender shares its log with others.
     #[serde(skip)]
     address: Option<IpAddr>,
@@ -72,7 +72,7 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
     if let Some(Err(exit)) = typed.cluster.as_deref().map(|name| known(name, config)) {
         return exit;
     }
-    let folder = Folder::beside(&config.journal_dir);
+    let folder = LogDirectory::in_journal_dir(&config.journal_dir);
     if config.logs.is_none() {
         let file = config.file.display();
         error_line(&format!(
@@ -89,12 +89,12 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
     })
 }
 
-fn show(typed: &Typed, config: &Config, folder: &Folder) -> io::Result<Exit> {
+fn show(typed: &Typed, config: &Config, folder: &LogDirectory) -> io::Result<Exit> {
     let wanted = |cluster: &&ClusterConfig| typed.cluster.as_ref().is_none_or(|name| *name == cluster.name);
     let clusters: Vec<&ClusterConfig> = config.clusters.iter().filter(wanted).collect();
     let mut senders = nodes(&clusters, folder)?;
     let now = Clock::start().now().wall;
-    if config.logs.is_some() && folder.received_since()?.is_none() {
+    if config.logs.is_some() && folder.receiving_since_ms()?.is_none() {
         let defib = again(config);
         error_line(&format!("defib: no daemon receives logs now, so no new lines come. See `{defib} status`"));
     }
@@ -132,15 +132,15 @@ fn show(typed: &Typed, config: &Config, folder: &Folder) -> io::Result<Exit> {
 }
 
 /// The configured nodes, and all others that have lines.
-fn nodes(clusters: &[&ClusterConfig], folder: &Folder) -> io::Result<Vec<Sender>> {
+fn nodes(clusters: &[&ClusterConfig], folder: &LogDirectory) -> io::Result<Vec<Sender>> {
     let mut senders = Vec::new();
     for cluster in clusters {
-        let own = cluster.nodes.iter().map(|node| (node.name.clone(), folder.node(&cluster.name, &node.name)));
-        let own: Vec<(String, Log)> = own.collect();
-        let mut others = folder.nodes(&cluster.name)?;
+        let own = cluster.nodes.iter().map(|node| (node.name.clone(), folder.node_log(&cluster.name, &node.name)));
+        let own: Vec<(String, NodeLog)> = own.collect();
+        let mut others = folder.list_node_logs(&cluster.name)?;
         others.retain(|(_, log)| own.iter().all(|(_, known)| known != log));
         for (name, log) in own.into_iter().chain(others) {
-            let (cluster, last_ms) = (Some(cluster.name.clone()), log.last_ms()?);
+            let (cluster, last_ms) = (Some(cluster.name.clone()), log.last_received_ms()?);
             senders.push(Sender { cluster, name, last_ms, log, address: None });
         }
     }
@@ -148,17 +148,17 @@ fn nodes(clusters: &[&ClusterConfig], folder: &Folder) -> io::Result<Vec<Sender>
 }
 
 /// The unknown senders, the newest first, or only the one with this address.
-fn unknown(folder: &Folder, only: Option<IpAddr>) -> io::Result<Vec<Sender>> {
+fn unknown(folder: &LogDirectory, only: Option<IpAddr>) -> io::Result<Vec<Sender>> {
     let mut last = BTreeMap::new();
-    for line in folder.unknown().lines() {
+    for line in folder.unknown_senders_log().read_all() {
         let line = line?;
-        last.extend(only.is_none_or(|only| only == line.from).then_some((line.from, line.at_ms)));
+        last.extend(only.is_none_or(|only| only == line.from).then_some((line.from, line.received_ms)));
     }
     let sender = |(address, at_ms): (IpAddr, i64)| Sender {
         cluster: None,
         name: address.to_string(),
         last_ms: Some(at_ms),
-        log: folder.unknown(),
+        log: folder.unknown_senders_log(),
         address: Some(address),
     };
     let mut senders: Vec<Sender> = last.into_iter().map(sender).collect();
@@ -197,9 +197,10 @@ fn lines(sender: &Sender, typed: &Typed, config: &Config, now: UnixMs) -> io::Re
         error_line(&format!("defib: {last}"));
     }
     let since = typed.since.or(typed.follow.then_some(FOLLOW_SINCE));
-    let mut lines = sender.log.since(&Stream::ALL, since.map_or(i64::MIN, |since| now.before(since).0));
+    let mut lines = sender.log.read_since(&LogStream::ALL, since.map_or(i64::MIN, |since| now.before(since).0));
     let grep = typed.grep.as_deref().unwrap_or_default();
-    let wanted = |line: &Line| sender.address.is_none_or(|address| address == line.from) && line.has(grep);
+    let wanted =
+        |line: &LogLine| sender.address.is_none_or(|address| address == line.from) && line.contains_ignore_case(grep);
     let (mut stdout, mut found) = (BufWriter::new(io::stdout()), false);
     let written = loop {
         let written = match lines.next().transpose()? {

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Exit, complain, error_line, known_node, out, runtime, the_one};
-use crate::client::etcd::Member;
-use crate::client::kept::Kept;
-use crate::client::tls::Files;
+use crate::client::credential_cache::CredentialCache;
+use crate::client::etcd::EtcdMemberClient;
+use crate::client::tls::PemCredentialLoader;
 use crate::clock::Clock;
 use crate::config::{ClusterConfig, Config};
 use crate::snapshot;
@@ -53,17 +53,17 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
         ));
         return Exit::Misuse;
     };
-    let credential = Arc::new(Kept::new(Files::new(credential)));
+    let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(credential)));
     match runtime() {
         Ok(runtime) => runtime.block_on(take(typed, cluster, &credential)),
         Err(exit) => exit,
     }
 }
 
-async fn take(typed: &Typed, cluster: &ClusterConfig, credential: &Arc<Kept>) -> Exit {
+async fn take(typed: &Typed, cluster: &ClusterConfig, credential: &Arc<CredentialCache>) -> Exit {
     let mut members = Vec::new();
     for node in cluster.nodes.iter().filter(|node| typed.node.as_ref().is_none_or(|name| *name == node.name)) {
-        let member = Member::new(Arc::clone(credential), SocketAddr::new(node.address, cluster.ports.etcd));
+        let member = EtcdMemberClient::new(Arc::clone(credential), SocketAddr::new(node.address, cluster.ports.etcd));
         match member.status(ASK_WITHIN).await {
             Ok(status) => members.push((&node.name, member, status)),
             Err(trouble) => error_line(&format!("defib: {} is left out: {trouble}", node.name)),
@@ -72,7 +72,7 @@ async fn take(typed: &Typed, cluster: &ClusterConfig, credential: &Arc<Kept>) ->
     let statuses: Vec<_> = members.iter().map(|(_, _, status)| status).collect();
     let named = typed.node.is_some() && !members.is_empty();
     let Some((name, member, status)) =
-        (if named { Some(0) } else { snapshot::source(&statuses) }).map(|at| &members[at])
+        (if named { Some(0) } else { snapshot::select_source_member(&statuses) }).map(|at| &members[at])
     else {
         error_line(&format!("defib: no member of {} can give a snapshot", cluster.name));
         return Exit::CannotTell;
@@ -83,9 +83,11 @@ async fn take(typed: &Typed, cluster: &ClusterConfig, credential: &Arc<Kept>) ->
     if status.leader == 0 {
         error_line(&format!("defib: {name} follows no leader: another member may have what it lacks"));
     }
-    let file =
-        typed.file.clone().unwrap_or_else(|| snapshot::file_name(&cluster.name, Clock::start().now().wall).into());
-    match snapshot::save(member, &file).await {
+    let file = typed
+        .file
+        .clone()
+        .unwrap_or_else(|| snapshot::snapshot_file_name(&cluster.name, Clock::start().now().wall).into());
+    match snapshot::save_snapshot(member, &file).await {
         Ok(saved) => {
             let (bytes, sha256) = (saved.bytes, saved.sha256);
             out(&format!("{}: {bytes} bytes of {name}, checked against SHA-256 {sha256}", file.display()));
@@ -93,7 +95,7 @@ async fn take(typed: &Typed, cluster: &ClusterConfig, credential: &Arc<Kept>) ->
         }
         Err(error) => {
             complain(&error);
-            if matches!(error, snapshot::SnapshotError::Exists(_)) { Exit::Misuse } else { Exit::CannotTell }
+            if matches!(error, snapshot::SnapshotError::AlreadyExists(_)) { Exit::Misuse } else { Exit::CannotTell }
         }
     }
 }

@@ -1,7 +1,7 @@
-//! The clients for everything that a configuration names, made once. The parts that observe (`observe`) and the parts
-//! that act (`execute`, the snapshots) borrow them. With a [`Clients`] each, they use different credentials.
+//! Builds the clients for everything in the configuration, once. `observe`, `execute` and the snapshots borrow them.
+//! Observing and acting use different credentials by having one [`FleetClients`] each.
 //!
-//! Not here: which client answers which question (`config::ClusterConfig::enabled_probes`), and when defib asks.
+//! `config::ClusterConfig::enabled_probes` decides which client serves which probe. Probe scheduling is done elsewhere.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -11,134 +11,139 @@ use defib_config::{ClusterConfig, NodeConfig, VipConfig};
 use defib_engine::observation::{ProbeKind, ProbeTarget};
 use tokio::sync::mpsc;
 
-use crate::client::cluster_api::Management;
+use crate::client::cluster_api::ClusterApiClient;
 use crate::client::credential::for_kubernetes;
+use crate::client::credential_cache::CredentialCache;
 use crate::client::disconnect::OnDisconnect;
 use crate::client::endpoint::ControlPlaneEndpoint;
-use crate::client::etcd::Member;
-use crate::client::exposition::Exposition;
-use crate::client::kept::Kept;
-use crate::client::kubernetes::Kubernetes;
-use crate::client::talos::{Credential, Talos};
-use crate::client::tls::Files;
-use crate::hypervisor::{self, Driver, Machine};
+use crate::client::etcd::EtcdMemberClient;
+use crate::client::exposition::MetricsClient;
+use crate::client::kubernetes::ApiServerClient;
+use crate::client::talos::{ConfigFileCredential, TalosClient};
+use crate::client::tls::PemCredentialLoader;
+use crate::hypervisor::{self, HypervisorDriver, VmHandle};
 
-/// At most this many ends of held connections can wait. Further ones are dropped, and the next scheduled probe sees the
-/// trouble.
-const SUSPICIONS_MAX: usize = 64;
+/// Capacity of the disconnect queue. Further disconnects are dropped, and the next scheduled probe detects the problem.
+const DISCONNECT_QUEUE_LEN: usize = 64;
 
-/// A target whose held connection ended by itself, and the kind of probe that best shows whether the target has failed.
-pub type Suspicion = (ProbeTarget, ProbeKind);
+/// A target whose cached connection closed unexpectedly, and the probe kind that best shows whether the target has
+/// failed.
+pub type DisconnectEvent = (ProbeTarget, ProbeKind);
 
 /// The clients of every cluster.
 #[derive(Debug)]
-pub struct Clients {
+pub struct FleetClients {
     clusters: BTreeMap<String, ClusterClients>,
-    suspicions: Mutex<Option<mpsc::Receiver<Suspicion>>>,
+    disconnects: Mutex<Option<mpsc::Receiver<DisconnectEvent>>>,
 }
 
-/// The clients of one cluster. None stands for a part that is not configured.
+/// The clients of one cluster. A field is `None` if it is not configured.
 #[derive(Debug)]
 pub struct ClusterClients {
-    /// The configuration of the cluster.
     pub config: ClusterConfig,
-    /// The credential for its API servers.
-    pub kubernetes: Option<Arc<Kept>>,
-    /// The credential for its etcd.
-    pub etcd: Option<Arc<Kept>>,
-    /// The credential for its machines.
-    pub talos: Option<Arc<Kept>>,
-    /// The hypervisor of its machines; the same for all clusters of one hypervisor.
-    pub hypervisor: Option<Arc<dyn Driver>>,
-    /// Its objects in Cluster API.
-    pub cluster_api: Option<Arc<Management>>,
-    /// Its control plane endpoint.
+    /// The credential for the API servers.
+    pub kubernetes: Option<Arc<CredentialCache>>,
+    /// The credential for etcd.
+    pub etcd: Option<Arc<CredentialCache>>,
+    /// The credential for the Talos API.
+    pub talos: Option<Arc<CredentialCache>>,
+    /// The hypervisor driver, shared by all clusters on the same hypervisor.
+    pub hypervisor: Option<Arc<dyn HypervisorDriver>>,
+    /// The client for the cluster's Cluster API objects.
+    pub cluster_api: Option<Arc<ClusterApiClient>>,
+    /// The client for the control plane endpoint.
     pub vip: Option<Arc<ControlPlaneEndpoint>>,
     /// The clients of each node, by the node's name.
     pub nodes: BTreeMap<String, NodeClients>,
 }
 
-/// The clients of one node. None stands for a part that is not configured.
+/// The clients of one node. A field is `None` if it is not configured.
 #[derive(Debug)]
 pub struct NodeClients {
-    /// Its API server.
-    pub apiserver: Option<Arc<Kubernetes>>,
-    /// Its etcd member.
-    pub member: Option<Arc<Member>>,
-    /// The metrics of that member.
-    pub metrics: Option<Arc<Exposition>>,
-    /// Its machine.
-    pub talos: Option<Arc<Talos>>,
-    /// Its machine, as its hypervisor has it.
-    pub vm: Option<Arc<dyn Machine>>,
+    pub apiserver: Option<Arc<ApiServerClient>>,
+    /// The client for the node's etcd member.
+    pub member: Option<Arc<EtcdMemberClient>>,
+    /// The client for that member's metrics.
+    pub metrics: Option<Arc<MetricsClient>>,
+    pub talos: Option<Arc<TalosClient>>,
+    /// The node's virtual machine on the hypervisor.
+    pub vm: Option<Arc<dyn VmHandle>>,
 }
 
-impl Clients {
-    /// Makes the clients. Opens no file and dials no server.
+impl FleetClients {
+    /// Builds the clients without opening files or connections.
     #[must_use]
-    pub fn new(clusters: &[ClusterConfig]) -> Clients {
-        Clients::sharing(clusters, &mut BTreeMap::new())
+    pub fn new(clusters: &[ClusterConfig]) -> FleetClients {
+        FleetClients::with_shared_hypervisors(clusters, &mut BTreeMap::new())
     }
 
-    /// The same beside the clients of other clusters. `hypervisors`: those that are in use, by name.
+    /// Like `new`, but shares hypervisor drivers with other clusters. `hypervisors` holds the drivers in use, by name.
     #[must_use]
-    pub fn sharing(clusters: &[ClusterConfig], hypervisors: &mut BTreeMap<String, Arc<dyn Driver>>) -> Clients {
-        let (suspect, suspicions) = mpsc::channel(SUSPICIONS_MAX);
-        let mut all = BTreeMap::new();
+    pub fn with_shared_hypervisors(
+        clusters: &[ClusterConfig],
+        hypervisors: &mut BTreeMap<String, Arc<dyn HypervisorDriver>>,
+    ) -> FleetClients {
+        let (disconnect_tx, disconnects) = mpsc::channel(DISCONNECT_QUEUE_LEN);
+        let mut by_name = BTreeMap::new();
         for cluster in clusters {
             let driver = cluster.hypervisor.as_ref().map(|configured| {
-                Arc::clone(hypervisors.entry(configured.name.clone()).or_insert_with(|| hypervisor::driver(configured)))
+                Arc::clone(
+                    hypervisors.entry(configured.name.clone()).or_insert_with(|| hypervisor::build_driver(configured)),
+                )
             });
-            all.insert(cluster.name.clone(), ClusterClients::new(cluster, driver, &suspect));
+            by_name.insert(cluster.name.clone(), ClusterClients::new(cluster, driver, &disconnect_tx));
         }
-        Clients { clusters: all, suspicions: Mutex::new(Some(suspicions)) }
+        FleetClients { clusters: by_name, disconnects: Mutex::new(Some(disconnects)) }
     }
 
-    /// The clients of every cluster, by its name.
+    /// Returns the clients of every cluster, ordered by name.
     pub fn clusters(&self) -> impl Iterator<Item = &ClusterClients> {
         self.clusters.values()
     }
 
-    /// The address of a node.
     #[must_use]
     pub fn address(&self, cluster: &str, node: &str) -> Option<IpAddr> {
-        self.clusters.get(cluster)?.config.nodes.iter().find(|one| one.name == node).map(|one| one.address)
+        self.clusters.get(cluster)?.config.nodes.iter().find(|config| config.name == node).map(|config| config.address)
     }
 
-    /// The client for a node's machine.
+    /// Returns the Talos client of a node.
     #[must_use]
-    pub fn talos(&self, cluster: &str, node: &str) -> Option<&Talos> {
+    pub fn talos(&self, cluster: &str, node: &str) -> Option<&TalosClient> {
         self.clusters.get(cluster)?.nodes.get(node)?.talos.as_deref()
     }
 
-    /// The members of a cluster's etcd with their nodes' names. Empty without a credential for etcd.
+    /// Returns a cluster's etcd member clients with their node names. Empty without an etcd credential.
     #[must_use]
-    pub fn members(&self, cluster: &str) -> Vec<(String, Arc<Member>)> {
+    pub fn etcd_members(&self, cluster: &str) -> Vec<(String, Arc<EtcdMemberClient>)> {
         let nodes = self.clusters.get(cluster).into_iter().flat_map(|cluster| &cluster.nodes);
         nodes.filter_map(|(name, node)| Some((name.clone(), Arc::clone(node.member.as_ref()?)))).collect()
     }
 
-    /// A node's machine at its hypervisor. None if no hypervisor is configured.
+    /// Returns a node's virtual machine. `None` if no hypervisor is configured.
     #[must_use]
-    pub fn vm(&self, cluster: &str, node: &str) -> Option<&dyn Machine> {
+    pub fn vm(&self, cluster: &str, node: &str) -> Option<&dyn VmHandle> {
         self.clusters.get(cluster)?.nodes.get(node)?.vm.as_deref()
     }
 
-    /// The ends of held connections as they happen. Only the first caller gets the receiver.
-    pub fn suspicions(&self) -> Option<mpsc::Receiver<Suspicion>> {
-        self.suspicions.lock().unwrap_or_else(PoisonError::into_inner).take()
+    /// Takes the receiver of disconnect events. Only the first caller gets it.
+    pub fn take_disconnects(&self) -> Option<mpsc::Receiver<DisconnectEvent>> {
+        self.disconnects.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
 impl ClusterClients {
     fn new(
         cluster: &ClusterConfig,
-        hypervisor: Option<Arc<dyn Driver>>,
-        suspect: &mpsc::Sender<Suspicion>,
+        hypervisor: Option<Arc<dyn HypervisorDriver>>,
+        disconnect_tx: &mpsc::Sender<DisconnectEvent>,
     ) -> ClusterClients {
         let kubernetes = cluster.kubernetes.as_ref().map(|access| Arc::new(for_kubernetes(access)));
-        let etcd = cluster.etcd.as_ref().map(|credential| Arc::new(Kept::new(Files::new(credential))));
-        let talos = cluster.talos.as_ref().map(|talos| Arc::new(Kept::new(Credential::new(talos))));
+        let etcd = cluster
+            .etcd
+            .as_ref()
+            .map(|credential| Arc::new(CredentialCache::new(PemCredentialLoader::new(credential))));
+        let talos =
+            cluster.talos.as_ref().map(|talos| Arc::new(CredentialCache::new(ConfigFileCredential::new(talos))));
         let vip = ControlPlaneEndpoint::new(cluster, kubernetes.clone()).map(Arc::new);
         let mut clients = ClusterClients {
             config: cluster.clone(),
@@ -146,21 +151,25 @@ impl ClusterClients {
             etcd,
             talos,
             hypervisor,
-            cluster_api: cluster.cluster_api.as_ref().map(|place| Arc::new(Management::new(place))),
+            cluster_api: cluster.cluster_api.as_ref().map(|config| Arc::new(ClusterApiClient::new(config))),
             vip,
             nodes: BTreeMap::new(),
         };
-        clients.nodes = cluster.nodes.iter().map(|node| (node.name.clone(), clients.of(node, suspect))).collect();
+        clients.nodes = cluster
+            .nodes
+            .iter()
+            .map(|node| (node.name.clone(), clients.build_node_clients(node, disconnect_tx)))
+            .collect();
         let members: Vec<_> = clients.nodes.values().filter_map(|node| node.member.clone()).collect();
         for node in &cluster.nodes {
-            let Some((own, driver)) = clients.nodes.get_mut(&node.name).zip(clients.hypervisor.clone()) else {
+            let Some((node_clients, driver)) = clients.nodes.get_mut(&node.name).zip(clients.hypervisor.clone()) else {
                 continue;
             };
-            let (cluster, name, talos) = (cluster.name.clone(), node.name.clone(), own.talos.clone());
-            own.vm = Some(driver.machine(hypervisor::Node {
+            let (cluster, name, talos) = (cluster.name.clone(), node.name.clone(), node_clients.talos.clone());
+            node_clients.vm = Some(driver.vm_handle(hypervisor::VmLookup {
                 cluster,
                 name,
-                vm: node.vm_id,
+                vm_id: node.vm_id,
                 talos,
                 members: members.clone(),
             }));
@@ -168,33 +177,37 @@ impl ClusterClients {
         clients
     }
 
-    fn of(&self, node: &NodeConfig, suspect: &mpsc::Sender<Suspicion>) -> NodeClients {
+    fn build_node_clients(&self, node: &NodeConfig, disconnect_tx: &mpsc::Sender<DisconnectEvent>) -> NodeClients {
         let cluster = &self.config;
-        let at = |port| SocketAddr::new(node.address, port);
-        let suspects = |kind| {
-            let (suspect, suspicion) =
-                (suspect.clone(), (ProbeTarget::Node(cluster.name.clone(), node.name.clone()), kind));
-            // If the queue is full or has no receiver, the next scheduled probe sees the trouble.
-            OnDisconnect::new(move || drop(suspect.try_send(suspicion.clone())))
+        let address_at = |port| SocketAddr::new(node.address, port);
+        let on_disconnect = |kind| {
+            let (disconnect_tx, event) =
+                (disconnect_tx.clone(), (ProbeTarget::Node(cluster.name.clone(), node.name.clone()), kind));
+            // If the queue is full or has no receiver, the next scheduled probe detects the problem.
+            OnDisconnect::new(move || drop(disconnect_tx.try_send(event.clone())))
         };
-        let apiserver = |credential: &Arc<Kept>| {
-            let client = Kubernetes::new(at(cluster.ports.apiserver), Arc::clone(credential));
-            Arc::new(client.on_disconnect(suspects(ProbeKind::Apiserver)))
+        let apiserver = |credential: &Arc<CredentialCache>| {
+            let client = ApiServerClient::new(address_at(cluster.ports.apiserver), Arc::clone(credential));
+            Arc::new(client.on_disconnect(on_disconnect(ProbeKind::Apiserver)))
         };
-        let member = |credential: &Arc<Kept>| {
-            let client = Member::new(Arc::clone(credential), at(cluster.ports.etcd));
-            Arc::new(client.on_disconnect(suspects(ProbeKind::EtcdStatus)))
+        let member = |credential: &Arc<CredentialCache>| {
+            let client = EtcdMemberClient::new(Arc::clone(credential), address_at(cluster.ports.etcd));
+            Arc::new(client.on_disconnect(on_disconnect(ProbeKind::EtcdStatus)))
         };
         let vip = cluster.vip.as_ref().and_then(VipConfig::ip);
-        let talos = |credential: &Arc<Kept>| {
-            Arc::new(Talos::new(Arc::clone(credential), at(cluster.ports.talos)).called(&node.name).with_vip(vip))
+        let talos = |credential: &Arc<CredentialCache>| {
+            Arc::new(
+                TalosClient::new(Arc::clone(credential), address_at(cluster.ports.talos))
+                    .with_expected_hostname(&node.name)
+                    .with_vip(vip),
+            )
         };
         NodeClients {
             apiserver: self.kubernetes.as_ref().map(apiserver),
             member: self.etcd.as_ref().map(member),
-            metrics: cluster
-                .etcd_metrics
-                .map(|metrics| Arc::new(Exposition::new(at(metrics.port), self.etcd.clone().filter(|_| metrics.tls)))),
+            metrics: cluster.etcd_metrics.map(|metrics| {
+                Arc::new(MetricsClient::new(address_at(metrics.port), self.etcd.clone().filter(|_| metrics.tls)))
+            }),
             talos: self.talos.as_ref().map(talos),
             vm: None,
         }

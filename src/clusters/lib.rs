@@ -1,14 +1,14 @@
 //! Everything that talks to a cluster: clients, probes, actions, snapshots, the API fallback.
 //!
-//! It decides nothing, and knows nothing of the journal or of what people see.
+//! This crate makes no decisions, and does not depend on the journal or the user interfaces.
 
-pub mod authority;
+pub mod api_fallback;
+pub mod ca;
 pub mod client;
 pub mod clients;
 pub mod execute;
 pub mod hypervisor;
-pub mod keys;
-pub mod lifeline;
 pub mod logs;
+pub mod metrics_auth;
 pub mod observe;
 pub mod snapshot;

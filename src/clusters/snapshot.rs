@@ -1,8 +1,8 @@
-//! Saves a snapshot of etcd to a local file. People need it before they change a member's data.
+//! Saves an etcd snapshot to a local file. Operators need one before they change a member's data.
 //!
-//! The file is complete or absent. The data goes to `FILE.partial`, which only its owner can read. It becomes `FILE`
-//! after it matched the hash that etcd sends last, and reached the disk. Existing files are never overwritten. `folder`
-//! decides which snapshots are kept. Left out: when to take one, and restoring.
+//! The file is either complete or absent. Data is written to `FILE.partial`, readable only by its owner, which becomes
+//! `FILE` once it matches etcd's trailing hash and is synced. Existing files are never overwritten. Retention is in
+//! `folder`. Does not schedule or restore snapshots.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -13,211 +13,217 @@ use defib_base::private_files;
 use defib_engine::observation::EtcdStatus;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
-use crate::client::Trouble;
-use crate::client::etcd::{Member, Snapshot};
+use crate::client::ProbeError;
+use crate::client::etcd::{EtcdMemberClient, EtcdSnapshotStream};
 
-mod folder;
+mod directory;
 
-pub use folder::SnapshotFolder;
-pub use folder::file_name;
+pub use directory::SnapshotDirectory;
+pub use directory::snapshot_file_name;
 
-/// The largest snapshot that is read: etcd advises a quota of 8 GiB at most.
-pub const BYTES_MAX: u64 = 16 * 1024 * 1024 * 1024;
-/// If a member sends nothing for this long, the snapshot has failed.
-pub const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// etcd's store consists of whole pages. Their size is always a multiple of this.
+/// Maximum snapshot size. etcd advises a quota of at most 8 GiB.
+pub const MAX_SNAPSHOT_BYTES: u64 = 16 * 1024 * 1024 * 1024;
+/// The snapshot fails if the member sends nothing for this long.
+pub const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// etcd's database consists of whole pages, whose size is always a multiple of this.
 const PAGE_BYTES: u64 = 512;
-/// The hash that etcd sends after the store.
+/// Size of the hash that etcd sends after the database.
 const SHA256_BYTES: u64 = SHA256_OUTPUT_LEN as u64;
 
-/// If a follower has applied this many entries fewer than the newest member, it is too far behind for a snapshot.
-const BEHIND_MAX: u64 = 1_000;
+/// A follower whose applied index lags the newest member's by more than this is not used for a snapshot.
+const MAX_FOLLOWER_LAG: u64 = 1_000;
 
-/// A saved snapshot.
+/// The size and hash of a saved snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Saved {
+pub struct SavedSnapshot {
     /// The size of the file, including the hash at its end.
     pub bytes: u64,
-    /// The SHA-256 of the store, in hexadecimal. etcd sent it, and it was verified here.
+    /// The verified SHA-256 of the database, in hexadecimal.
     pub sha256: String,
 }
 
-/// Why there is no snapshot.
+/// Why a snapshot could not be saved.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// A file with this name exists.
     #[error("{} is there already; name another file, or remove it", .0.display())]
-    Exists(PathBuf),
+    AlreadyExists(PathBuf),
     /// The member did not send the whole snapshot.
     #[error("the member's snapshot ended early: {0}")]
-    Remote(#[from] Trouble),
-    /// More than [`BYTES_MAX`].
-    #[error("the snapshot is larger than {BYTES_MAX} bytes")]
+    Remote(#[from] ProbeError),
+    /// More than [`MAX_SNAPSHOT_BYTES`].
+    #[error("the snapshot is larger than {MAX_SNAPSHOT_BYTES} bytes")]
     TooLarge,
     /// The data does not match its hash.
     #[error("the snapshot does not match the SHA-256 at its end: {0} bytes arrived; take it again")]
-    Hash(u64),
+    HashMismatch(u64),
     /// The local disk failed.
     #[error("cannot write {}", .0.display())]
     Write(PathBuf, #[source] io::Error),
 }
 
-/// Saves a snapshot of this member's store. The file's folder must exist.
+/// Saves a snapshot of the member's database. The parent directory of `file` must exist.
 ///
 /// # Errors
-/// [`SnapshotError`]; then neither `file` nor its partial file is left.
-pub async fn save(member: &Member, file: &Path) -> Result<Saved, SnapshotError> {
+/// On any [`SnapshotError`], neither `file` nor its partial file is left behind.
+pub async fn save_snapshot(member: &EtcdMemberClient, file: &Path) -> Result<SavedSnapshot, SnapshotError> {
     if file.symlink_metadata().is_ok() {
-        return Err(SnapshotError::Exists(file.to_owned()));
+        return Err(SnapshotError::AlreadyExists(file.to_owned()));
     }
-    let mut snapshot = member.snapshot(SILENCE_MAX).await?;
+    let mut snapshot = member.snapshot(STREAM_IDLE_TIMEOUT).await?;
     let mut partial = file.as_os_str().to_owned();
     partial.push(".partial");
     let partial = PathBuf::from(partial);
-    let wrote = |error| SnapshotError::Write(partial.clone(), error);
-    let out = match private_files::create_new(&partial) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Err(SnapshotError::Exists(partial)),
-        opened => opened.map_err(wrote)?,
+    let write_error = |error| SnapshotError::Write(partial.clone(), error);
+    let output = match private_files::create_new(&partial) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            return Err(SnapshotError::AlreadyExists(partial));
+        }
+        opened => opened.map_err(write_error)?,
     };
-    let _unfinished = Unfinished(partial.clone());
-    match receive(&mut snapshot, out, &partial).await {
-        Ok((saved, out)) => {
+    let _cleanup = PartialFileGuard(partial.clone());
+    match download(&mut snapshot, output, &partial).await {
+        Ok((saved, output)) => {
             let (partial, file) = (partial.clone(), file.to_owned());
-            let durable = off_loop(move || durable(&out, &partial, &file)).await;
-            durable.map(|()| saved).map_err(wrote)
+            let persisted = run_blocking(move || persist(&output, &partial, &file)).await;
+            persisted.map(|()| saved).map_err(write_error)
         }
         Err(error) => Err(error),
     }
 }
 
-/// A partial file. It is deleted after success, after an error, and if the caller stops waiting.
-struct Unfinished(PathBuf);
+/// Deletes the partial file on drop: after success, an error, or cancellation.
+struct PartialFileGuard(PathBuf);
 
-impl Drop for Unfinished {
+impl Drop for PartialFileGuard {
     fn drop(&mut self) {
-        // After success it is deleted already. After an error, that error is the one to report.
+        // Ignore the result: after success the file is already gone, and after an error that error is reported.
         let _ = std::fs::remove_file(&self.0);
     }
 }
 
-async fn receive(snapshot: &mut Snapshot, mut out: File, partial: &Path) -> Result<(Saved, File), SnapshotError> {
-    let mut hash = Trailing::new();
-    while let Some(part) = snapshot.part(SILENCE_MAX).await? {
-        hash.take(&part);
-        if hash.bytes > BYTES_MAX {
+async fn download(
+    snapshot: &mut EtcdSnapshotStream,
+    mut output: File,
+    partial: &Path,
+) -> Result<(SavedSnapshot, File), SnapshotError> {
+    let mut verifier = TrailingHashVerifier::new();
+    while let Some(chunk) = snapshot.next_chunk(STREAM_IDLE_TIMEOUT).await? {
+        verifier.update(&chunk);
+        if verifier.bytes > MAX_SNAPSHOT_BYTES {
             return Err(SnapshotError::TooLarge);
         }
-        let written = off_loop(move || out.write_all(&part).map(|()| out)).await;
-        out = written.map_err(|error| SnapshotError::Write(partial.to_owned(), error))?;
+        let written = run_blocking(move || output.write_all(&chunk).map(|()| output)).await;
+        output = written.map_err(|error| SnapshotError::Write(partial.to_owned(), error))?;
     }
-    hash.end().map(|saved| (saved, out))
+    verifier.finish().map(|saved| (saved, output))
 }
 
-/// The disk may be slow, and must not block the daemon's loop.
-async fn off_loop<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+/// Runs disk I/O on a blocking thread, so that a slow disk does not block the daemon's loop.
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)))
 }
 
-/// Syncs the file, gives it its name, and syncs the folder with the name. A link never replaces a file that appeared in
-/// the meantime; a rename would.
-fn durable(out: &File, partial: &Path, file: &Path) -> io::Result<()> {
-    out.sync_all()?;
+/// Syncs the file, links it to its final name, and syncs the directory. Unlike a rename, a link never replaces a file
+/// that appeared in the meantime.
+fn persist(output: &File, partial: &Path, file: &Path) -> io::Result<()> {
+    output.sync_all()?;
     std::fs::hard_link(partial, file)?;
-    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let named = std::fs::remove_file(partial).and_then(|()| File::open(folder)?.sync_all());
-    if named.is_err() {
+    let dir = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let synced = std::fs::remove_file(partial).and_then(|()| File::open(dir)?.sync_all());
+    if synced.is_err() {
         // The name may not survive a crash, so the file is removed.
         let _ = std::fs::remove_file(file);
     }
-    named
+    synced
 }
 
 /// Hashes the stream except its last 32 bytes, and compares the result with those.
-struct Trailing {
+struct TrailingHashVerifier {
     context: Context,
     tail: Vec<u8>,
     bytes: u64,
 }
 
-impl Trailing {
-    fn new() -> Trailing {
-        Trailing { context: Context::new(&SHA256), tail: Vec::new(), bytes: 0 }
+impl TrailingHashVerifier {
+    fn new() -> TrailingHashVerifier {
+        TrailingHashVerifier { context: Context::new(&SHA256), tail: Vec::new(), bytes: 0 }
     }
 
-    fn take(&mut self, part: &[u8]) {
-        self.bytes = self.bytes.saturating_add(u64::try_from(part.len()).unwrap_or(u64::MAX));
-        self.tail.extend_from_slice(part);
-        let sure = self.tail.len().saturating_sub(SHA256_OUTPUT_LEN);
-        self.context.update(&self.tail[..sure]);
-        self.tail.drain(..sure);
+    fn update(&mut self, chunk: &[u8]) {
+        self.bytes = self.bytes.saturating_add(u64::try_from(chunk.len()).unwrap_or(u64::MAX));
+        self.tail.extend_from_slice(chunk);
+        let hashable_len = self.tail.len().saturating_sub(SHA256_OUTPUT_LEN);
+        self.context.update(&self.tail[..hashable_len]);
+        self.tail.drain(..hashable_len);
     }
 
-    fn end(self) -> Result<Saved, SnapshotError> {
-        let counted = self.context.finish();
-        let pages =
+    fn finish(self) -> Result<SavedSnapshot, SnapshotError> {
+        let computed = self.context.finish();
+        let is_page_aligned =
             self.bytes.checked_sub(SHA256_BYTES).is_some_and(|bytes| bytes > 0 && bytes.is_multiple_of(PAGE_BYTES));
-        if !pages || counted.as_ref() != self.tail {
-            return Err(SnapshotError::Hash(self.bytes));
+        if !is_page_aligned || computed.as_ref() != self.tail {
+            return Err(SnapshotError::HashMismatch(self.bytes));
         }
         let sha256 = self.tail.iter().map(|byte| format!("{byte:02x}")).collect();
-        Ok(Saved { bytes: self.bytes, sha256 })
+        Ok(SavedSnapshot { bytes: self.bytes, sha256 })
     }
 }
 
-/// The member's message that its data is corrupt, if it has one.
-pub(crate) fn called_corrupt(status: &EtcdStatus) -> Option<&str> {
+/// Returns the member's data corruption error, if any.
+pub(crate) fn corruption_error(status: &EtcdStatus) -> Option<&str> {
     let corrupt = |error: &&String| error.to_ascii_uppercase().contains("CORRUPT");
     status.errors.iter().find(corrupt).map(String::as_str)
 }
 
-/// The best member for a snapshot: a voter without corrupt data that is not too far behind. Followers come before the
-/// leader, and the newest comes first.
+/// Returns the index of the best member for a snapshot: a voter that is neither corrupt nor too far behind. Prefers
+/// followers to the leader, then the highest applied index.
 #[must_use]
-pub fn source(members: &[&EtcdStatus]) -> Option<usize> {
-    let sound = |status: &EtcdStatus| !status.learner && called_corrupt(status).is_none();
-    let fit = || members.iter().enumerate().filter(|(_, status)| sound(status));
-    let newest = fit().map(|(_, status)| status.applied_index).max()?;
-    fit()
-        .filter(|(_, status)| newest - status.applied_index <= BEHIND_MAX)
+pub fn select_source_member(members: &[&EtcdStatus]) -> Option<usize> {
+    let is_eligible = |status: &EtcdStatus| !status.learner && corruption_error(status).is_none();
+    let eligible = || members.iter().enumerate().filter(|(_, status)| is_eligible(status));
+    let newest = eligible().map(|(_, status)| status.applied_index).max()?;
+    eligible()
+        .filter(|(_, status)| newest - status.applied_index <= MAX_FOLLOWER_LAG)
         .max_by_key(|(_, status)| (status.leader != status.member_id, status.applied_index))
-        .map(|(at, _)| at)
+        .map(|(index, _)| index)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn whole() -> Vec<u8> {
-        let mut bytes: Vec<u8> = (0..4096_u32).map(|at| (at % 251) as u8).collect();
+    fn valid_snapshot() -> Vec<u8> {
+        let mut bytes: Vec<u8> = (0..4096_u32).map(|index| (index % 251) as u8).collect();
         let hash = ring::digest::digest(&SHA256, &bytes);
         bytes.extend_from_slice(hash.as_ref());
         bytes
     }
 
-    fn judged(bytes: &[u8], part: usize) -> Result<Saved, SnapshotError> {
-        let mut hash = Trailing::new();
-        bytes.chunks(part).for_each(|part| hash.take(part));
-        hash.end()
+    fn verify(bytes: &[u8], chunk_size: usize) -> Result<SavedSnapshot, SnapshotError> {
+        let mut verifier = TrailingHashVerifier::new();
+        bytes.chunks(chunk_size).for_each(|chunk| verifier.update(chunk));
+        verifier.finish()
     }
 
     #[test]
-    fn the_hash_at_the_end_is_found_however_the_parts_fall() {
-        let bytes = whole();
-        for part in [1, 7, 31, 32, 33, 4095, 4096, 4128] {
-            assert_eq!(judged(&bytes, part).unwrap().bytes, 4128, "in parts of {part}");
+    fn verifies_trailing_hash_for_any_chunk_size() {
+        let bytes = valid_snapshot();
+        for chunk_size in [1, 7, 31, 32, 33, 4095, 4096, 4128] {
+            assert_eq!(verify(&bytes, chunk_size).unwrap().bytes, 4128, "in parts of {chunk_size}");
         }
     }
 
     #[test]
-    fn what_is_cut_short_or_changed_or_empty_is_refused() {
-        let bytes = whole();
+    fn rejects_truncated_modified_or_empty_snapshot() {
+        let bytes = valid_snapshot();
         for end in [0, 31, 32, 512, 4096, 4127] {
-            assert!(matches!(judged(&bytes[..end], 100), Err(SnapshotError::Hash(_))), "cut at {end}");
+            assert!(matches!(verify(&bytes[..end], 100), Err(SnapshotError::HashMismatch(_))), "cut at {end}");
         }
-        for at in [0, 2000, 4096, 4127] {
+        for index in [0, 2000, 4096, 4127] {
             let mut changed = bytes.clone();
-            changed[at] ^= 1;
-            assert!(matches!(judged(&changed, 100), Err(SnapshotError::Hash(4128))), "changed at {at}");
+            changed[index] ^= 1;
+            assert!(matches!(verify(&changed, 100), Err(SnapshotError::HashMismatch(4128))), "changed at {index}");
         }
     }
 
@@ -238,13 +244,13 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_sound_follower_is_taken_and_the_leader_where_all_others_lag() {
-        let (leader, follower, lags) = (member(1, 9_000), member(2, 8_990), member(3, 7_000));
-        assert_eq!(source(&[&leader, &follower, &lags]), Some(1));
-        assert_eq!(source(&[&leader, &lags]), Some(0));
+    fn prefers_newest_healthy_follower_and_falls_back_to_leader() {
+        let (leader, follower, lagging) = (member(1, 9_000), member(2, 8_990), member(3, 7_000));
+        assert_eq!(select_source_member(&[&leader, &follower, &lagging]), Some(1));
+        assert_eq!(select_source_member(&[&leader, &lagging]), Some(0));
         let corrupt = EtcdStatus { errors: vec!["memberID:2 alarm:CORRUPT".to_owned()], ..follower.clone() };
         let learner = EtcdStatus { learner: true, ..follower };
-        assert_eq!(source(&[&leader, &corrupt, &learner]), Some(0));
-        assert_eq!(source(&[&corrupt]), None);
+        assert_eq!(select_source_member(&[&leader, &corrupt, &learner]), Some(0));
+        assert_eq!(select_source_member(&[&corrupt]), None);
     }
 }

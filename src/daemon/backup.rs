@@ -12,12 +12,12 @@ use defib_engine::time::UnixMs;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use crate::client::etcd::Member;
-use crate::clients::Clients;
+use crate::client::etcd::EtcdMemberClient;
+use crate::clients::FleetClients;
 use crate::clock::Clock;
 use crate::hub::Hub;
 use crate::sanitize::format_error_chain;
-use crate::snapshot::{self, SnapshotFolder};
+use crate::snapshot::{self, SnapshotDirectory};
 
 /// How often it is checked whether a snapshot is due.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -29,8 +29,8 @@ const ASK_WITHIN: Duration = Duration::from_secs(5);
 /// Takes the snapshots for these folders, one for every cluster with a schedule, for as long as `tasks` live.
 /// `turn` is locked during a snapshot of any cluster.
 pub(super) fn start<'a>(
-    snapshot_folders: impl Iterator<Item = &'a Arc<SnapshotFolder>>,
-    clients: &Arc<Clients>,
+    snapshot_folders: impl Iterator<Item = &'a Arc<SnapshotDirectory>>,
+    clients: &Arc<FleetClients>,
     (hub, turn): &(Arc<Hub>, Arc<Mutex<()>>),
     clock: Clock,
     tasks: &mut JoinSet<()>,
@@ -41,13 +41,13 @@ pub(super) fn start<'a>(
 }
 
 async fn keep(
-    snapshots: Arc<SnapshotFolder>,
-    clients: Arc<Clients>,
+    snapshots: Arc<SnapshotDirectory>,
+    clients: Arc<FleetClients>,
     hub: Arc<Hub>,
     clock: Clock,
     turn: Arc<Mutex<()>>,
 ) {
-    let retry_after = RETRY_AFTER.min(snapshots.every());
+    let retry_after = RETRY_AFTER.min(snapshots.interval());
     let mut failed_at = None;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -56,11 +56,11 @@ async fn keep(
             continue;
         }
         let own = Arc::clone(&snapshots);
-        let ended = match off_loop(move || own.look().map_err(|error| unusable(&own, &error))).await {
+        let ended = match off_loop(move || own.read_facts().map_err(|error| unusable(&own, &error))).await {
             Ok(kept) if !is_due(&kept, clock.now().wall) => continue,
             Ok(_) => {
                 let _turn = turn.lock().await;
-                take(&snapshots, &clients.members(snapshots.cluster()), clock.now().wall).await
+                take(&snapshots, &clients.etcd_members(snapshots.cluster()), clock.now().wall).await
             }
             Err(why) => Err(why),
         };
@@ -68,12 +68,12 @@ async fn keep(
         match ended {
             Ok(text) => {
                 tracing::info!(cluster, "snapshot: {text}");
-                snapshots.ended(None);
+                snapshots.record_result(None);
                 failed_at = None;
             }
             Err(why) => {
                 tracing::warn!(cluster, "no snapshot: {why}");
-                snapshots.ended(Some(why));
+                snapshots.record_result(Some(why));
                 failed_at = Some(clock.tick());
             }
         }
@@ -92,11 +92,11 @@ fn is_due(kept: &SnapshotStatus, now: UnixMs) -> bool {
 }
 
 async fn take(
-    snapshots: &Arc<SnapshotFolder>,
-    members: &[(String, Arc<Member>)],
+    snapshots: &Arc<SnapshotDirectory>,
+    members: &[(String, Arc<EtcdMemberClient>)],
     now: UnixMs,
 ) -> Result<String, String> {
-    let mut asked: Vec<(&String, &Arc<Member>, EtcdStatus)> = Vec::new();
+    let mut asked: Vec<(&String, &Arc<EtcdMemberClient>, EtcdStatus)> = Vec::new();
     let mut mute = Vec::new();
     for (name, member) in members {
         match member.status(ASK_WITHIN).await {
@@ -105,21 +105,21 @@ async fn take(
         }
     }
     let statuses: Vec<&EtcdStatus> = asked.iter().map(|(_, _, status)| status).collect();
-    let source = snapshot::source(&statuses).and_then(|at| asked.get(at));
+    let source = snapshot::select_source_member(&statuses).and_then(|at| asked.get(at));
     let Some((name, member, _)) = source else {
         let why = if mute.is_empty() { String::new() } else { format!(" ({})", mute.join("; ")) };
         return Err(format!("no member of etcd can give one{why}"));
     };
     let own = Arc::clone(snapshots);
-    let file = off_loop(move || own.next(now).map_err(|error| unusable(&own, &error))).await?;
-    let saved = snapshot::save(member, &file).await.map_err(|error| format_error_chain(&error))?;
+    let file = off_loop(move || own.prepare_next_path(now).map_err(|error| unusable(&own, &error))).await?;
+    let saved = snapshot::save_snapshot(member, &file).await.map_err(|error| format_error_chain(&error))?;
     let own = Arc::clone(snapshots);
     let went = off_loop(move || own.prune().map_err(|error| unusable(&own, &error))).await?;
     let gone = if went == 0 { String::new() } else { format!("; {went} old ones are gone") };
     Ok(format!("{} bytes of {name} in {}{gone}", saved.bytes, file.display()))
 }
 
-fn unusable(snapshots: &SnapshotFolder, error: &std::io::Error) -> String {
+fn unusable(snapshots: &SnapshotDirectory, error: &std::io::Error) -> String {
     format!("{}: {error}", AsRef::<std::path::Path>::as_ref(snapshots).display())
 }
 

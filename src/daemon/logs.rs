@@ -16,7 +16,7 @@ use crate::config::{ClusterConfig, Config};
 use crate::hub::Hub;
 use crate::journal::RecordBody;
 use crate::journal::successors::SuccessorsBody;
-use crate::logs::{Folder, Incident, Keeper, Receiver, Senders};
+use crate::logs::{ArchivedIncident, IncidentLogArchiver, LogDirectory, LogReceiver, SenderRegistry};
 use crate::observe::worker_addresses;
 
 /// How often the addresses and the open incidents are looked up.
@@ -26,13 +26,14 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 pub(super) fn start(mut loaded: watch::Receiver<Arc<Loaded>>, hub: &Arc<Hub>) -> Result<Option<Thread>, DaemonError> {
     let first = Arc::clone(&loaded.borrow());
     let Some(logs) = first.config.logs else { return Ok(None) };
-    let (folder, senders, hub) = (Folder::beside(&first.config.journal_dir), Senders::default(), Arc::clone(hub));
+    let (folder, senders, hub) =
+        (LogDirectory::in_journal_dir(&first.config.journal_dir), SenderRegistry::default(), Arc::clone(hub));
     tell(&senders, &first.config, &hub);
     let work = async move {
         let mut revision = 0;
         loop {
-            let keeper = Keeper::new(folder.clone(), logs.max_bytes);
-            let receives = tokio::spawn(Receiver::new(logs, folder.clone(), senders.clone(), hub.clock()).run());
+            let keeper = IncidentLogArchiver::new(folder.clone(), logs.max_bytes);
+            let receives = tokio::spawn(LogReceiver::new(logs, folder.clone(), senders.clone(), hub.clock()).run());
             let renames = follow(&mut loaded, (&hub, &mut revision), &senders, keeper).await;
             receives.abort();
             let Some(renames) = renames else { return };
@@ -49,8 +50,8 @@ pub(super) fn start(mut loaded: watch::Receiver<Arc<Loaded>>, hub: &Arc<Hub>) ->
 async fn follow(
     loaded: &mut watch::Receiver<Arc<Loaded>>,
     (hub, revision): (&Hub, &mut u64),
-    senders: &Senders,
-    mut keeper: Keeper,
+    senders: &SenderRegistry,
+    mut keeper: IncidentLogArchiver,
 ) -> Option<Vec<SuccessorsBody>> {
     let (mut failed, mut current) = (false, Arc::clone(&loaded.borrow()));
     loop {
@@ -69,10 +70,11 @@ async fn follow(
             }
         }
         tell(senders, &current.config, hub);
-        let open: Vec<Incident> = current.config.clusters.iter().flat_map(|cluster| incidents(cluster, hub)).collect();
+        let open: Vec<ArchivedIncident> =
+            current.config.clusters.iter().flat_map(|cluster| incidents(cluster, hub)).collect();
         let now_ms = hub.clock().now().wall.0;
         // The first copy reads ten minutes of every node, and UDP does not wait for that.
-        let keeps = tokio::task::spawn_blocking(move || (keeper.keep(&open, now_ms), keeper));
+        let keeps = tokio::task::spawn_blocking(move || (keeper.archive(&open, now_ms), keeper));
         let (kept, same) = keeps.await.ok()?;
         if let (Err(error), false) = (&kept, failed) {
             tracing::error!(%error, "the log lines of an incident cannot be kept");
@@ -82,25 +84,25 @@ async fn follow(
 }
 
 /// Tells the receiver whose lines come from which address.
-fn tell(senders: &Senders, config: &Config, hub: &Hub) {
+fn tell(senders: &SenderRegistry, config: &Config, hub: &Hub) {
     let nodes = config.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)));
-    senders.configured(nodes.map(|(cluster, node)| (cluster.name.clone(), node.name.clone(), node.address)));
+    senders.set_configured(nodes.map(|(cluster, node)| (cluster.name.clone(), node.name.clone(), node.address)));
     let workers = |cluster: &ClusterConfig| {
         let name = cluster.name.clone();
         worker_addresses(&name).into_iter().map(move |(node, address)| (name.clone(), node, address))
     };
-    senders.found(config.clusters.iter().flat_map(workers));
+    senders.set_discovered(config.clusters.iter().flat_map(workers));
     let holder = |cluster: &ClusterConfig| {
         Some((cluster.name.clone(), hub.latest(&cluster.name).1?.vip_holder.clone()?, cluster.vip.as_ref()?.ip()?))
     };
-    senders.vips(config.clusters.iter().filter_map(holder));
+    senders.set_vip_holders(config.clusters.iter().filter_map(holder));
 }
 
-fn incidents(cluster: &ClusterConfig, hub: &Hub) -> Vec<Incident> {
-    let incident = |id: &String| Incident {
+fn incidents(cluster: &ClusterConfig, hub: &Hub) -> Vec<ArchivedIncident> {
+    let incident = |id: &String| ArchivedIncident {
         cluster: cluster.name.clone(),
         id: id.clone(),
-        nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
+        control_plane_nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
     };
     let status = hub.latest(&cluster.name).1;
     status.iter().flat_map(|status| &status.incidents).map(|open| incident(&open.id)).collect()

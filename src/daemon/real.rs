@@ -15,15 +15,15 @@ use tokio::task::JoinSet;
 
 use super::thread::Thread;
 use super::{DaemonError, Outside, backup, own};
+use crate::api_fallback::ApiFallbacks;
 use crate::awake_time;
-use crate::clients::Clients;
+use crate::clients::FleetClients;
 use crate::clock::Clock;
 use crate::config::{ClusterConfig, Config};
-use crate::execute::{Awaited, EVIDENCE, Executor};
+use crate::execute::{EVIDENCE_DIR, PendingTalosCalls, StepExecutor};
 use crate::hub::Hub;
-use crate::hypervisor::Driver;
-use crate::lifeline::Lifelines;
-use crate::observe::{self, Observer};
+use crate::hypervisor::HypervisorDriver;
+use crate::observe::{self, ClusterObserver};
 
 /// Requested probes that wait for one observer.
 const WISHES_MAX: usize = 256;
@@ -31,8 +31,8 @@ const WISHES_MAX: usize = 256;
 /// The real world.
 pub(super) struct Real {
     probes: Probes,
-    executor: Executor,
-    pub(super) lifelines: Lifelines,
+    executor: StepExecutor,
+    pub(super) lifelines: ApiFallbacks,
     /// The thread for everything that talks to clusters. Steps run there too, on the same connections.
     asking: Thread,
 }
@@ -42,7 +42,7 @@ struct Probes {
     clusters: BTreeMap<ClusterId, (ClusterConfig, Looking)>,
     canaries: Option<(Vec<SocketAddr>, Looking)>,
     /// The drivers of the hypervisors, by name. All clusters on a hypervisor share them.
-    hypervisors: BTreeMap<String, Arc<dyn Driver>>,
+    hypervisors: BTreeMap<String, Arc<dyn HypervisorDriver>>,
     events: mpsc::Sender<EngineEvent>,
     clock: Clock,
     /// Shows when a cluster is quiet enough for a snapshot, and whether one is taken. `None`: no snapshots are taken.
@@ -51,7 +51,7 @@ struct Probes {
 
 /// The probes of one cluster, or those of the network check addresses. They end when this is dropped.
 struct Looking {
-    clients: Arc<Clients>,
+    clients: Arc<FleetClients>,
     wishes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
     _tasks: JoinSet<()>,
 }
@@ -60,15 +60,15 @@ impl Real {
     /// Starts the probes, and sends their results to the loop through `events`.
     pub(super) fn start(
         config: &Config,
-        lifelines: Lifelines,
+        lifelines: ApiFallbacks,
         events: mpsc::Sender<EngineEvent>,
         clock: Clock,
         snapshots: Option<Arc<Hub>>,
     ) -> Result<Real, DaemonError> {
         let asking = Thread::start("clusters", async { match awake_time::run_heartbeat().await {} })
             .map_err(DaemonError::Ask)?;
-        let evidence = config.journal_dir.join(EVIDENCE);
-        let executor = Executor::new(Arc::new(Clients::new(&[])), clock, evidence, events.clone());
+        let evidence = config.journal_dir.join(EVIDENCE_DIR);
+        let executor = StepExecutor::new(Arc::new(FleetClients::new(&[])), clock, evidence, events.clone());
         {
             let _there = asking.enter();
             // The lateness of timers is measured on the thread that waits for the clusters' answers.
@@ -83,8 +83,8 @@ impl Real {
     }
 
     /// The actions whose answers defib must wait for.
-    pub(super) fn awaited(&self) -> &Awaited {
-        self.executor.awaited()
+    pub(super) fn awaited(&self) -> &PendingTalosCalls {
+        self.executor.pending_calls()
     }
 
     /// Goes on with the probes of this configuration. Those that it does not change keep running.
@@ -100,7 +100,7 @@ impl Probes {
         let stays =
             |was: &ClusterConfig| config.clusters.iter().any(|is| is.name == was.name && is.has_same_probes(was));
         for (name, _) in self.clusters.extract_if(.., |_, (was, _)| !stays(was)) {
-            self.hypervisors.values().for_each(|driver| driver.forget(&name));
+            self.hypervisors.values().for_each(|driver| driver.forget_cluster(&name));
         }
         self.canaries.take_if(|(addresses, _)| *addresses != config.network_checks);
         // A cluster's configuration includes its hypervisor, so a changed hypervisor has no cluster left.
@@ -124,13 +124,13 @@ impl Probes {
     /// `ahead` counts the probes that begin together.
     fn start(&mut self, clusters: &[ClusterConfig], canaries: &[SocketAddr], ahead: &mut usize) -> Looking {
         let (wishes, wished) = mpsc::channel(WISHES_MAX);
-        let clients = Arc::new(Clients::sharing(clusters, &mut self.hypervisors));
-        let observer = Arc::new(Observer::through(Arc::clone(&clients), canaries, self.clock));
+        let clients = Arc::new(FleetClients::with_shared_hypervisors(clusters, &mut self.hypervisors));
+        let observer = Arc::new(ClusterObserver::with_clients(Arc::clone(&clients), canaries, self.clock));
         let mut tasks = JoinSet::new();
-        tasks.spawn(observe::run::beside(Arc::clone(&observer), wished, self.events.clone(), *ahead));
-        *ahead += observer.wishes().len();
+        tasks.spawn(observe::scheduler::run_shared(Arc::clone(&observer), wished, self.events.clone(), *ahead));
+        *ahead += observer.probe_requests().len();
         if let Some(snapshots) = &self.snapshots {
-            backup::start(observer.snapshot_folders(), &clients, snapshots, self.clock, &mut tasks);
+            backup::start(observer.snapshot_dirs(), &clients, snapshots, self.clock, &mut tasks);
         }
         Looking { clients, wishes, _tasks: tasks }
     }
@@ -159,13 +159,13 @@ impl Outside for Real {
             return self.executor.start(step);
         };
         if let Some(talos) = clients.talos(step.cluster(), step.node()) {
-            talos.known_as(host_name);
+            talos.set_recorded_hostname(host_name);
         }
-        self.executor.through(Arc::clone(clients)).start(step);
+        self.executor.with_clients(Arc::clone(clients)).start(step);
     }
 
     fn lead(&mut self, cluster: &ClusterId, route: ApiRoute) {
-        self.lifelines.lead(cluster, route);
+        self.lifelines.set_route(cluster, route);
     }
 }
 
@@ -196,7 +196,7 @@ mod tests {
             ("name: a,".to_owned(), "name: z,".to_owned(), [true, false, true]),
         ] {
             let (events, _incoming) = mpsc::channel(1);
-            let mut real = Real::start(&config(&first), Lifelines::default(), events, Clock::start(), None).unwrap();
+            let mut real = Real::start(&config(&first), ApiFallbacks::default(), events, Clock::start(), None).unwrap();
             let parts = [None, Some("a".to_owned()), Some("b".to_owned())];
             let wishes = |real: &Real, part: usize| real.probes.of(parts[part].as_ref()).map(|one| one.wishes.clone());
             let before = [0, 1, 2].map(|part| wishes(&real, part).unwrap());

@@ -27,9 +27,9 @@ use crate::config::{ClusterConfig, Config, ReceiverConfig};
 use crate::driver::Driver;
 use crate::hub::{Hub, Reload};
 use crate::journal::{Journal, RecordBody, body};
-use crate::logs::Folder;
+use crate::logs::LogDirectory;
 use crate::yaml::YamlErrors;
-use crate::{compose, faults, file, keys, metrics, notify, playbook};
+use crate::{compose, faults, file, metrics, metrics_auth, notify, playbook};
 
 /// A configuration with its playbooks.
 #[derive(Clone)]
@@ -119,7 +119,7 @@ impl Running {
             metrics::full();
         }
         if let Some(listen) = loaded.config.metrics_listen.clone().filter(|_| telling.lasts) {
-            tokio::spawn(keys::watch(listen));
+            tokio::spawn(metrics_auth::monitor_metrics_auth(listen));
         }
         telling.prepare(&loaded.config).map_err(DaemonError::Notify)?;
         telling.receivers.send_replace(loaded.config.receivers.clone());
@@ -205,7 +205,7 @@ impl Running {
         // Everything that can fail comes first.
         let failed = |error: std::io::Error| vec![format!("the system gives no thread: {error}")];
         let lifelines =
-            driver.ports.outside.lifelines.settled(&config.clusters, &self.began.0.routes).map_err(failed)?;
+            driver.ports.outside.lifelines.reconfigured(&config.clusters, &self.began.0.routes).map_err(failed)?;
         self.telling.prepare(config).map_err(failed)?;
 
         let now = clock.now();
@@ -215,7 +215,7 @@ impl Running {
         let heirs = driver.reload(config, &settings, &moved, now);
         // Otherwise the thread that receives logs moves them.
         if config.logs.is_none() && heirs.has_renames() {
-            let folder = Folder::beside(&config.journal_dir);
+            let folder = LogDirectory::in_journal_dir(&config.journal_dir);
             tokio::task::spawn_blocking(move || move_folders(&folder, &heirs));
         }
         self.telling.receivers.send_replace(config.receivers.clone());

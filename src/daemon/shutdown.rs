@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use super::ports::Live;
 use super::{DaemonError, Outside};
 use crate::driver::Driver;
-use crate::execute::{Awaited, Unanswered};
+use crate::execute::{PendingTalosCall, PendingTalosCalls};
 
 /// How long the program waits for the journal at the end.
 const END_WITHIN: Duration = Duration::from_millis(1_500);
@@ -100,22 +100,22 @@ pub(super) async fn next_word(ends: &mut Ends) -> &'static str {
 
 /// Waits for the answers that Talos needs us to wait for, and collects the outcomes of all steps meanwhile.
 pub(super) async fn last_answers(
-    awaited: &Awaited,
+    awaited: &PendingTalosCalls,
     incoming: &mut mpsc::Receiver<EngineEvent>,
     ends: &mut Ends,
     mut say: impl FnMut(String),
 ) -> Farewell {
     let (mut farewell, began) = (Farewell::default(), Instant::now());
-    awaited.all().iter().for_each(|one| say(waits_for(one)));
+    awaited.list().iter().for_each(|one| say(waits_for(one)));
     loop {
         tokio::select! {
             biased;
             Some(by) = ends.recv() => if began.elapsed() >= SAME_WORD {
                 farewell.cut_short = Some(by);
-                awaited.all().iter().for_each(|one| say(abandons(one, by)));
+                awaited.list().iter().for_each(|one| say(abandons(one, by)));
                 break;
             },
-            () = awaited.answered() => break,
+            () = awaited.wait_until_empty() => break,
             Some(event) = incoming.recv() => farewell.hear(event),
         }
     }
@@ -152,7 +152,7 @@ fn describe(action: &Action) -> (String, &'static str) {
     }
 }
 
-fn waits_for(one: &Unanswered) -> String {
+fn waits_for(one: &PendingTalosCall) -> String {
     let (what, harm) = describe(&one.action);
     format!(
         "waiting for Talos's answer to {what} on {}, two minutes at the longest: ending now {harm} (Ctrl-C or SIGTERM again does it)",
@@ -160,7 +160,7 @@ fn waits_for(one: &Unanswered) -> String {
     )
 }
 
-fn abandons(one: &Unanswered, by: &str) -> String {
+fn abandons(one: &PendingTalosCall, by: &str) -> String {
     let (what, _) = describe(&one.action);
     let node = &one.node;
     let address = one.address.map_or_else(|| format!("ADDRESS-OF-{node}"), |address| address.to_string());
@@ -192,8 +192,8 @@ mod tests {
 
     use super::*;
 
-    fn unanswered(action: Action) -> Unanswered {
-        Unanswered { action, node: "cp1".to_owned(), address: Some([192, 0, 2, 1].into()) }
+    fn unanswered(action: Action) -> PendingTalosCall {
+        PendingTalosCall { action, node: "cp1".to_owned(), address: Some([192, 0, 2, 1].into()) }
     }
 
     #[test]
@@ -224,7 +224,8 @@ mod tests {
         events.send(ended).await.unwrap();
         // The same Ctrl-C, sent again by the program that started us.
         tell.send("SIGINT").await.unwrap();
-        let mut farewell = last_answers(&Awaited::default(), &mut incoming, &mut ends, |said| panic!("{said}")).await;
+        let mut farewell =
+            last_answers(&PendingTalosCalls::default(), &mut incoming, &mut ends, |said| panic!("{said}")).await;
         assert_eq!((farewell.cut_short, farewell.end_of(&step("a"), "SIGINT")), (None, outcome));
         let unknown = farewell.end_of(&step("b"), "SIGINT");
         assert!(

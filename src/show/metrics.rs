@@ -101,7 +101,7 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
     describe_gauge!(JOURNAL, "1 while the journal takes what it is given");
     describe_gauge!(ROUTE_DIRECT, "1 while people are sent to a node because the VIP is dead");
     describe_gauge!(ROUTE_READY, "API servers that are ready");
-    defib_clusters::lifeline::describe_metrics();
+    defib_clusters::api_fallback::describe_metrics();
     describe_gauge!(
         SNAPSHOT_AT,
         "when the newest snapshot of etcd that is kept was taken; where a schedule is configured"

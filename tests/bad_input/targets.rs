@@ -9,10 +9,13 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use defib::client::talos::CredentialError;
-use defib::client::tls::Files;
+use defib::client::tls::PemCredentialLoader;
 use defib::client::{certificate, talos};
 use defib::daemon::replay;
-use defib::hypervisor::proxmox::api::{Cluster, HostStatus, Resources, Rights, Task, Upid, VmConfig, VmStatus};
+use defib::hypervisor::proxmox::api::{
+    ProxmoxClusterStatus, ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxTask, ProxmoxVmConfig,
+    ProxmoxVmStatus, Upid,
+};
 use defib::journal::recording::{Recording, RecordingError};
 use defib::journal::{Journal, JournalError, JournalReader, UnreadableRows, restore};
 use defib::observe::klog;
@@ -106,18 +109,18 @@ const NAMES_MAX: usize = 256;
 
 /// A figure that is told is one, and a task's name says what it was read from.
 fn answers_of_proxmox(bytes: &[u8]) {
-    if let Ok(Resources { guests, hosts }) = serde_json::from_slice(bytes) {
+    if let Ok(ProxmoxResources { guests, hosts }) = serde_json::from_slice(bytes) {
         let figures = guests.iter().flat_map(|guest| [guest.cpu, guest.cpus]).chain(hosts.iter().map(|host| host.cpu));
         assert!(figures.flatten().all(|figure| figure.is_finite() && figure != 0.0), "{guests:?} {hosts:?}");
     }
-    if let Ok(vm) = serde_json::from_slice::<VmStatus>(bytes) {
-        assert!(vm.answers.is_some() || vm.cpu.is_none_or(f64::is_finite), "{vm:?}");
+    if let Ok(vm) = serde_json::from_slice::<ProxmoxVmStatus>(bytes) {
+        assert!(vm.qemu_responds.is_some() || vm.cpu.is_none_or(f64::is_finite), "{vm:?}");
     }
-    let _ = serde_json::from_slice::<Cluster>(bytes);
-    let _ = serde_json::from_slice::<HostStatus>(bytes);
-    let _ = serde_json::from_slice::<VmConfig>(bytes);
-    let _ = serde_json::from_slice::<Rights>(bytes);
-    let _ = serde_json::from_slice::<Task>(bytes);
+    let _ = serde_json::from_slice::<ProxmoxClusterStatus>(bytes);
+    let _ = serde_json::from_slice::<ProxmoxHostStatus>(bytes);
+    let _ = serde_json::from_slice::<ProxmoxVmConfig>(bytes);
+    let _ = serde_json::from_slice::<ProxmoxPermissions>(bytes);
+    let _ = serde_json::from_slice::<ProxmoxTask>(bytes);
     let text = String::from_utf8_lossy(bytes);
     for name in text.split('"').take(NAMES_MAX) {
         assert!(name.parse::<Upid>().is_err() || name.parse::<Upid>().unwrap().to_string() == name);
@@ -291,25 +294,25 @@ fn figures(bytes: &[u8]) {
 
 fn credentials(bytes: &[u8]) {
     let _ = (certificate::validity(bytes), certificate::organizations(bytes));
-    let files = Files::from_pem("them", bytes.to_vec(), bytes.to_vec(), bytes.to_vec());
+    let files = PemCredentialLoader::from_pem("them", bytes.to_vec(), bytes.to_vec(), bytes.to_vec());
     if let Err(error) = files.client_config() {
         printable(&error.to_string());
     }
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("talosconfig");
     std::fs::write(&file, bytes).unwrap();
-    if let Err(error) = talos::outline(&file, None) {
+    if let Err(error) = talos::read_summary(&file, None) {
         printable(&error.to_string());
     }
     // What is wrong is said without the line itself, which may hold a key.
     let talos = config::TalosCredential { talosconfig: file, context: None };
-    if let Err(error @ CredentialError::Content(_)) = talos::Credential::new(&talos).client_config() {
+    if let Err(error @ CredentialError::Content(_)) = talos::ConfigFileCredential::new(&talos).client_config() {
         assert!(!error.to_string().contains(" | "), "{error}");
     }
 }
 
 fn a_kubelet_log(bytes: &[u8]) {
-    let _ = klog::read(&String::from_utf8_lossy(bytes), 1_771_286_400_000);
+    let _ = klog::parse_kubelet_log(&String::from_utf8_lossy(bytes), 1_771_286_400_000);
 }
 
 fn yaml_of_any_kind(bytes: &[u8]) {

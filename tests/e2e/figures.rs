@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use defib::clock::Clock;
 use defib::config;
-use defib::observe::Observer;
+use defib::observe::ClusterObserver;
 use defib_engine::observation::{EtcdMetrics, ProbeData, ProbeKind, ProbeOutcome, ProbeTarget, TalosMachine};
 use defib_lab::Node;
 use defib_lab::fault::Fault;
@@ -28,7 +28,7 @@ async fn ask(stage: &Stage, node: Node, kind: ProbeKind, metrics: Option<config:
         cluster.etcd_metrics = metrics.or(cluster.etcd_metrics);
     }
     let canaries: [SocketAddr; 0] = [];
-    let observer = Observer::new(&config.clusters, &canaries, Clock::start());
+    let observer = ClusterObserver::new(&config.clusters, &canaries, Clock::start());
     let target = match kind {
         ProbeKind::Credentials => ProbeTarget::Local(config.clusters[0].name.clone()),
         _ => ProbeTarget::Node(config.clusters[0].name.clone(), node.to_string()),

@@ -10,8 +10,8 @@ use std::process::{Output, Stdio};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use defib::client::kept::Kept;
-use defib::client::talos::{Credential, Talos};
+use defib::client::credential_cache::CredentialCache;
+use defib::client::talos::{ConfigFileCredential, TalosClient};
 use defib::config;
 use defib_lab::layout::{API_PORT, TALOS_PORT, VIP};
 use defib_lab::{Node, provide_judges};
@@ -227,7 +227,7 @@ pub(crate) fn first_talosconfig(stage: &Stage) {
     stage.in_ops(async || {
         let source = config::TalosCredential { talosconfig, context: None };
         let address = SocketAddr::from((Node::Cp1.address(), TALOS_PORT));
-        let talos = Talos::new(Arc::new(Kept::new(Credential::new(&source))), address);
+        let talos = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address);
         let said = talos.restart_service("kubelet", soon(), WITHIN * 3).await.unwrap();
         assert_eq!(said, "Service \"kubelet\" restarted");
     });

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use defib::awake_time::AwakeInstant;
-use defib::client::etcd::Member;
-use defib::client::kept::Kept;
-use defib::client::tls::Files;
+use defib::client::credential_cache::CredentialCache;
+use defib::client::etcd::EtcdMemberClient;
+use defib::client::tls::PemCredentialLoader;
 use defib::config;
 use defib_engine::observation::EtcdStatus;
 
@@ -15,19 +15,19 @@ use crate::support::Stage;
 
 const WITHIN: Duration = Duration::from_secs(20);
 
-async fn status(member: &Member) -> EtcdStatus {
+async fn status(member: &EtcdMemberClient) -> EtcdStatus {
     member.status(WITHIN).await.unwrap()
 }
 
 pub(crate) fn is_handed_over(stage: &Stage) {
     let config = config::load_config(&stage.lab.layout().config()).unwrap();
     let cluster = &config.clusters[0];
-    let credential = Arc::new(Kept::new(Files::new(cluster.etcd.as_ref().unwrap())));
+    let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd.as_ref().unwrap())));
     stage.in_ops(async || {
         let of = |node: &config::NodeConfig| {
-            Member::new(Arc::clone(&credential), SocketAddr::new(node.address, cluster.ports.etcd))
+            EtcdMemberClient::new(Arc::clone(&credential), SocketAddr::new(node.address, cluster.ports.etcd))
         };
-        let members: Vec<Member> = cluster.nodes.iter().map(of).collect();
+        let members: Vec<EtcdMemberClient> = cluster.nodes.iter().map(of).collect();
         let leads = status(&members[0]).await.leader;
         let (mut leader, mut heir) = (None, None);
         for member in &members {

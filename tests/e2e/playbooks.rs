@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use defib::client::talos::Talos;
+use defib::client::talos::TalosClient;
 use defib_engine::observation::PodContainer;
 use defib_lab::{Fault, Node, Part};
 
@@ -10,7 +10,7 @@ use crate::scraped::Prometheus;
 use crate::support::{Config, Stage, await_that};
 use crate::wire::{WITHIN, leave_kubelet_stopped, soon, talos};
 
-async fn apiserver(talos: &Talos) -> Option<PodContainer> {
+async fn apiserver(talos: &TalosClient) -> Option<PodContainer> {
     let containers = talos.containers(WITHIN).await.ok()?;
     containers.into_iter().find(|one| one.name == "kube-apiserver" && one.running)
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use defib::client::Trouble;
-use defib::client::talos::ActError;
+use defib::client::ProbeError;
+use defib::client::talos::TalosActionError;
 use defib_engine::action::RebootMode;
 use defib_engine::observation::UnknownCause;
 use defib_lab::Node;
@@ -51,7 +51,10 @@ pub(crate) fn by_the_call(stage: &Stage) {
     let (before, earlier) = (booted(stage), calls(stage, node).len());
     stage.in_ops(async || {
         let error = talos(stage, node, "reader").reboot(RebootMode::Default, soon(), WITHIN).await.unwrap_err();
-        assert!(matches!(&error, ActError::Refused(Trouble::Unknown(UnknownCause::Unauthorized(_)))), "{error:?}");
+        assert!(
+            matches!(&error, TalosActionError::Refused(ProbeError::Unknown(UnknownCause::Unauthorized(_)))),
+            "{error:?}"
+        );
         let actor = talos(stage, node, "lab").reboot(RebootMode::Powercycle, soon(), WITHIN).await.unwrap();
         assert!(!actor.is_empty());
     });
@@ -62,7 +65,8 @@ pub(crate) fn by_the_call(stage: &Stage) {
     await_that("the machine has booted and its services run", BACK, || {
         stage.in_ops(async || {
             let talos = talos(stage, node, "reader");
-            let (Ok(machine), Ok(services)) = (talos.machine(WITHIN).await, talos.services(WITHIN).await) else {
+            let (Ok(machine), Ok(services)) = (talos.machine_metrics(WITHIN).await, talos.services(WITHIN).await)
+            else {
                 return false;
             };
             let run = |id| services.service(id).is_some_and(|service| service.is_running());

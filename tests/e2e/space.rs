@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib::client::Trouble;
-use defib::client::channel::Held;
-use defib::client::kept::Kept;
-use defib::client::tls::Files;
+use defib::client::ProbeError;
+use defib::client::channel::CachedConnection;
+use defib::client::credential_cache::CredentialCache;
+use defib::client::tls::PemCredentialLoader;
 use defib::config;
 use defib_engine::observation::ProbeFailure;
 use defib_lab::Node;
@@ -25,23 +25,23 @@ const WITHIN: Duration = Duration::from_secs(20);
 
 /// A client of one member, over the program's own connection.
 pub(crate) struct Store {
-    credential: Arc<Kept>,
-    held: Held,
+    credential: Arc<CredentialCache>,
+    held: CachedConnection,
 }
 
 impl Store {
     pub(crate) fn of(stage: &Stage, node: Node) -> Store {
         let config = config::load_config(&stage.lab.layout().config()).unwrap();
         let cluster = &config.clusters[0];
-        let credential = Arc::new(Kept::new(Files::new(cluster.etcd.as_ref().unwrap())));
+        let credential = Arc::new(CredentialCache::new(PemCredentialLoader::new(cluster.etcd.as_ref().unwrap())));
         let node = cluster.nodes.iter().find(|of| of.name == node.to_string()).unwrap();
-        Store { credential, held: Held::new(SocketAddr::new(node.address, cluster.ports.etcd)) }
+        Store { credential, held: CachedConnection::new(SocketAddr::new(node.address, cluster.ports.etcd)) }
     }
 
     pub(crate) async fn ask<T, F: Future<Output = Result<T, Error>>>(
         &self,
         question: impl Fn(Client) -> F,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, ProbeError> {
         let config = |until| self.credential.client_config(until);
         let of_etcd = |error| match error {
             Error::GRpcStatus(status) => status,
@@ -51,10 +51,10 @@ impl Store {
             let client = Client::from_channel(Channel::Tonic(channel), None).await.map_err(of_etcd)?;
             question(client).await.map_err(of_etcd)
         };
-        self.held.ask(config, WITHIN, ask).await
+        self.held.call(config, WITHIN, ask).await
     }
 
-    async fn put(&self, bytes: usize) -> Result<(), Trouble> {
+    async fn put(&self, bytes: usize) -> Result<(), ProbeError> {
         self.ask(|client| async move { client.kv_client().put(KEY, vec![7; bytes], None).await.map(drop) }).await
     }
 
@@ -81,7 +81,7 @@ pub(crate) fn is_reclaimed(stage: &Stage) {
         let store = Store::of(stage, Node::Cp1);
         for _ in 0..WRITES_MAX {
             if let Err(refused) = store.put(VALUE_BYTES).await {
-                assert!(matches!(&refused, Trouble::Failed(ProbeFailure::Status { .. })), "{refused}");
+                assert!(matches!(&refused, ProbeError::Failed(ProbeFailure::Status { .. })), "{refused}");
                 assert!(refused.to_string().contains("space exceeded"), "{refused}");
                 let (alarms, size) = store.alarms_and_size().await;
                 assert!(alarms > 0);

@@ -7,8 +7,8 @@ use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib::client::kept::Kept;
-use defib::client::talos::{Credential, Talos};
+use defib::client::credential_cache::CredentialCache;
+use defib::client::talos::{ConfigFileCredential, TalosClient};
 use defib::config;
 use serde_json::json;
 
@@ -79,8 +79,8 @@ pub(crate) fn is_read_and_restarted(stage: &Stage) {
     let source =
         config::TalosCredential { talosconfig: stage.lab.layout().talosconfig(), context: Some("lab".to_owned()) };
     let talos = || {
-        let credential = Arc::new(Kept::new(Credential::new(&source)));
-        Talos::new(credential, SocketAddr::from(([127, 0, 0, 1], PORT)))
+        let credential = Arc::new(CredentialCache::new(ConfigFileCredential::new(&source)));
+        TalosClient::new(credential, SocketAddr::from(([127, 0, 0, 1], PORT)))
     };
     stage.in_ops(async || {
         let said = talos().restart_service("kubelet", soon(), WITHIN).await.unwrap();

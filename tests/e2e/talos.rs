@@ -42,7 +42,7 @@ fn asked_as_a_worker(stage: &Stage) {
     };
     let before = by_talosctl();
     let version = stage.in_ops(async || {
-        let talos = wire::talos(stage, Node::Cp1, "reader").passing_on_to(Node::Cp3.address().into());
+        let talos = wire::talos(stage, Node::Cp1, "reader").proxying_to(Node::Cp3.address().into());
         assert_eq!(talos.identity(wire::WITHIN).await.unwrap().host_name, "cp3");
         let (total, available) = talos.memory(wire::WITHIN).await.unwrap();
         assert!(0 < available && available < total, "{available} of {total}");

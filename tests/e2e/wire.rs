@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use defib::client::Trouble;
-use defib::client::kept::Kept;
-use defib::client::talos::{ActError, Credential, Talos};
+use defib::client::ProbeError;
+use defib::client::credential_cache::CredentialCache;
+use defib::client::talos::{ConfigFileCredential, TalosActionError, TalosClient};
 use defib::clock::Clock;
 use defib::config;
-use defib::observe::{Observer, run};
+use defib::observe::{ClusterObserver, scheduler};
 use defib_engine::event::EngineEvent;
 use defib_engine::observation::{
     CONTROLLER_MANAGER, ProbeData, ProbeFailure, ProbeOutcome, ProbePath, TimeoutStage as Phase, UnknownCause,
@@ -26,10 +26,13 @@ pub(crate) fn soon() -> tokio::time::Instant {
     tokio::time::Instant::now() + WITHIN
 }
 
-pub(crate) fn talos(stage: &Stage, node: Node, context: &str) -> Talos {
+pub(crate) fn talos(stage: &Stage, node: Node, context: &str) -> TalosClient {
     let source =
         config::TalosCredential { talosconfig: stage.lab.layout().talosconfig(), context: Some(context.to_owned()) };
-    Talos::new(Arc::new(Kept::new(Credential::new(&source))), SocketAddr::from((node.address(), TALOS_PORT)))
+    TalosClient::new(
+        Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))),
+        SocketAddr::from((node.address(), TALOS_PORT)),
+    )
 }
 
 pub(crate) fn reads(stage: &Stage) {
@@ -53,7 +56,10 @@ pub(crate) fn reader_may_not_restart(stage: &Stage) {
     let before = stage.changes();
     stage.in_ops(async || {
         let error = talos(stage, Node::Cp1, "reader").restart_service("kubelet", soon(), WITHIN).await.unwrap_err();
-        assert!(matches!(&error, ActError::Refused(Trouble::Unknown(UnknownCause::Unauthorized(_)))), "{error:?}");
+        assert!(
+            matches!(&error, TalosActionError::Refused(ProbeError::Unknown(UnknownCause::Unauthorized(_)))),
+            "{error:?}"
+        );
     });
     let calls = stage.lab.call_log(Node::Cp1).unwrap();
     let denied = calls.iter().rfind(|call| call.rpc == "ServiceRestart").unwrap();
@@ -66,7 +72,7 @@ pub(crate) fn etcd_is_not_restarted(stage: &Stage) {
         let error = talos(stage, Node::Cp1, "lab").restart_service("etcd", soon(), WITHIN).await.unwrap_err();
         // Talos says it with the code Unknown, as a restart that failed half-way: only the text proves that nothing was
         // done.
-        let ActError::Refused(Trouble::Failed(ProbeFailure::Status { detail, .. })) = &error else {
+        let TalosActionError::Refused(ProbeError::Failed(ProbeFailure::Status { detail, .. })) = &error else {
             panic!("{error:?}");
         };
         assert!(detail.contains(r#"service "etcd" doesn't support restart operation via API"#), "{detail}");
@@ -93,13 +99,15 @@ pub(crate) fn stranger(stage: &Stage) {
     stage.in_ops(async || {
         let source = config::TalosCredential { talosconfig: file, context: None };
         let address = SocketAddr::from((Node::Cp1.address(), TALOS_PORT));
-        let error =
-            Talos::new(Arc::new(Kept::new(Credential::new(&source))), address).services(WITHIN).await.unwrap_err();
+        let error = TalosClient::new(Arc::new(CredentialCache::new(ConfigFileCredential::new(&source))), address)
+            .services(WITHIN)
+            .await
+            .unwrap_err();
         // The alert may be overtaken by the reset of the connection that it ends.
         let refused = matches!(
             &error,
-            Trouble::Unknown(UnknownCause::Unauthorized(_))
-                | Trouble::Failed(ProbeFailure::Tls { .. } | ProbeFailure::Reset)
+            ProbeError::Unknown(UnknownCause::Unauthorized(_))
+                | ProbeError::Failed(ProbeFailure::Tls { .. } | ProbeFailure::Reset)
         );
         assert!(refused, "{error:?}");
     });
@@ -118,13 +126,13 @@ pub(crate) fn kubelet_log(stage: &Stage) {
 }
 
 /// What Talos says of a node's kubelet.
-async fn kubelet(talos: &Talos) -> String {
+async fn kubelet(talos: &TalosClient) -> String {
     let services = talos.services(WITHIN).await.unwrap();
     services.service("kubelet").unwrap().state.clone()
 }
 
 /// Waits until Talos says this of the kubelet.
-pub(crate) async fn until_kubelet(talos: &Talos, state: &str) {
+pub(crate) async fn until_kubelet(talos: &TalosClient, state: &str) {
     let since = std::time::Instant::now();
     loop {
         let current = kubelet(talos).await;
@@ -137,7 +145,7 @@ pub(crate) async fn until_kubelet(talos: &Talos, state: &str) {
 }
 
 /// Asks for a restart of the kubelet, and goes away as soon as another sees that Talos has begun it.
-pub(crate) async fn restart_and_leave(caller: &Talos, watcher: &Talos) {
+pub(crate) async fn restart_and_leave(caller: &TalosClient, watcher: &TalosClient) {
     tokio::select! {
         told = caller.restart_service("kubelet", soon(), Duration::from_secs(60)) => panic!("its caller heard the end: {told:?}"),
         () = until_kubelet(watcher, "Stopping") => {}
@@ -207,7 +215,7 @@ pub(crate) fn etcd_through_talos(stage: &Stage) {
         stage.lab.break_(fault).unwrap();
     }
     stage.in_ops(async || {
-        let silent = Trouble::Failed(ProbeFailure::Timeout(Phase::Response));
+        let silent = ProbeError::Failed(ProbeFailure::Timeout(Phase::Response));
         let of_hung = talos(stage, Node::Cp2, "reader");
         assert_eq!(of_hung.etcd_status(Duration::from_secs(2)).await, Err(silent.clone()));
         assert_eq!(of_hung.etcd_members(Duration::from_secs(2)).await, Err(silent));
@@ -216,7 +224,7 @@ pub(crate) fn etcd_through_talos(stage: &Stage) {
         let since = std::time::Instant::now();
         loop {
             let error = left.etcd_members(within).await.unwrap_err();
-            if matches!(&error, Trouble::Failed(ProbeFailure::Status { code: 2, detail }) if detail == "etcdserver: no leader") {
+            if matches!(&error, ProbeError::Failed(ProbeFailure::Status { code: 2, detail }) if detail == "etcdserver: no leader") {
                 break;
             }
             assert!(since.elapsed() < Duration::from_secs(60), "{error:?}");
@@ -232,9 +240,9 @@ pub(crate) fn etcd_through_talos(stage: &Stage) {
 pub(crate) fn a_watch_reports_a_dead_container(stage: &Stage) {
     stage.in_ops(async || {
         let clusters = config::load_config(&stage.lab.layout().config()).unwrap().clusters;
-        let observer = Arc::new(Observer::new(&clusters, &[], Clock::start()));
+        let observer = Arc::new(ClusterObserver::new(&clusters, &[], Clock::start()));
         let ((_wish, wishes), (out, mut events)) = (tokio::sync::mpsc::channel(1), tokio::sync::mpsc::channel(64));
-        tokio::spawn(run::run(observer, wishes, out));
+        tokio::spawn(scheduler::run(observer, wishes, out));
         let seen = async {
             let mut killed = None;
             while let Some(event) = events.recv().await {

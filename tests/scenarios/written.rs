@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use defib::observe::disk_errors::Disks;
-use defib::observe::dmesg::Kills;
-use defib::observe::stalls::Stalls;
-use defib::observe::{image_pull, klog, last_words};
+use defib::observe::disk_errors::DiskErrorCollector;
+use defib::observe::dmesg::OomKillCollector;
+use defib::observe::kernel_stalls::StallCollector;
+use defib::observe::{exit_logs, image_pull, klog};
 use defib_engine::observation::{KernelLog, KubeletLog};
 use defib_engine::time::MonotonicTime;
 
@@ -72,29 +72,29 @@ impl Written {
         let last = self.ended.as_ref().map(|(line, at)| format!("{} stderr F {line}", stamp(*at)));
         let exit_code = self.ended.as_ref().and_then(|(line, _)| line.strip_prefix("nothing, and exits with "));
         let event = exit_code.map_or_else(String::new, |code| format!("exit event c0ffee c0ffee exit_status:{code} "));
-        let ended = last.and_then(|line| last_words::read(&line, now));
-        let ended = ended.map(|ending| last_words::by_exit_code(ending, "c0ffee", &event));
-        let said = KubeletLog { last_exit: ended, ..klog::read(&line.unwrap_or_default(), now) };
-        image_pull::complete(said, &pull.unwrap_or_default(), now)
+        let ended = last.and_then(|line| exit_logs::parse_exit(&line, now));
+        let ended = ended.map(|ending| exit_logs::apply_exit_code(ending, "c0ffee", &event));
+        let said = KubeletLog { last_exit: ended, ..klog::parse_kubelet_log(&line.unwrap_or_default(), now) };
+        image_pull::merge_runtime_log(said, &pull.unwrap_or_default(), now)
     }
 
     /// What the lines say that came from its address within the last hour; `None`: none came.
     pub(crate) fn of_what_it_sends(&self, sent: MonotonicTime) -> Option<KernelLog> {
         let kernel = self.sends.iter().filter(|(_, at)| sent.since(*at).as_secs() < 3_600).cloned().collect();
-        let (sends, mut kills) = (Written { kernel, ..Written::default() }, Kills::default());
-        sends.kernel.iter().for_each(|(words, at)| kills.hear(&format!("kern: err: [{}]: {words}", stamp(*at))));
+        let (sends, mut kills) = (Written { kernel, ..Written::default() }, OomKillCollector::default());
+        sends.kernel.iter().for_each(|(words, at)| kills.push_line(&format!("kern: err: [{}]: {words}", stamp(*at))));
         let oom_kills = kills.finish(&[], wall(sent).0).oom_kills;
         (!sends.kernel.is_empty()).then(|| KernelLog { oom_kills, ..sends.of_the_kernel(sent) })
     }
 
     /// What the kernel's lines say of the machine.
     pub(crate) fn of_the_kernel(&self, sent: MonotonicTime) -> KernelLog {
-        let (mut disks, mut stalls) = (Disks::default(), Stalls::default());
+        let (mut disks, mut stalls) = (DiskErrorCollector::default(), StallCollector::default());
         for (words, at) in &self.kernel {
             let writer = if words.starts_with("[talos]") { "user: warning" } else { "kern:     err" };
             let line = format!("{writer}: [{}]: {words}", stamp(*at));
-            disks.hear(&line);
-            stalls.hear(&line);
+            disks.push_line(&line);
+            stalls.push_line(&line);
         }
         let now = wall(sent).0;
         KernelLog { disk_errors: disks.finish(now), stalls: stalls.finish(now), ..KernelLog::default() }

@@ -11,9 +11,9 @@ use std::time::SystemTime;
 use clap::Args;
 
 use super::super::{Exit, error_line, format_error_chain, out};
-use crate::authority::{Authority, AuthorityError, Issued};
+use crate::ca::{CaError, CertificateAuthority, IssuedCertificate};
 use crate::client::credential::CredentialError;
-use crate::client::tls::Part;
+use crate::client::tls::PemSource;
 use crate::private_files;
 
 #[derive(Debug, Args)]
@@ -85,7 +85,7 @@ impl Purpose {
 struct Made {
     purpose: &'static Purpose,
     authority: String,
-    issued: Issued,
+    issued: IssuedCertificate,
 }
 
 impl Made {
@@ -115,7 +115,7 @@ pub(super) fn main(typed: &Issue) -> Exit {
 
 fn issue(typed: &Issue) -> Result<Vec<String>, String> {
     let pair = |files: &[PathBuf]| match files {
-        [certificate, key, ..] => Some((Part::File(certificate.clone()), Part::File(key.clone()))),
+        [certificate, key, ..] => Some((PemSource::File(certificate.clone()), PemSource::File(key.clone()))),
         _ => None,
     };
     let found = match &typed.from {
@@ -128,9 +128,8 @@ fn issue(typed: &Issue) -> Result<Vec<String>, String> {
     let mut made = Vec::new();
     for (purpose, authority) in [(&KUBERNETES, found.kubernetes), (&ETCD, found.etcd)] {
         let Some((certificate, key)) = authority else { continue };
-        let said =
-            |error: AuthorityError| format!("no certificate for {}: {}", purpose.name, format_error_chain(&error));
-        let authority = Authority::read(certificate, key, now).map_err(said)?;
+        let said = |error: CaError| format!("no certificate for {}: {}", purpose.name, format_error_chain(&error));
+        let authority = CertificateAuthority::load(certificate, key, now).map_err(said)?;
         if let Some(name) = authority.name().filter(|name| purpose.is_not_for(name)) {
             let what = purpose.name;
             error_line(&format!(
@@ -139,7 +138,7 @@ fn issue(typed: &Issue) -> Result<Vec<String>, String> {
             ));
         }
         let issued = authority.issue("defib", purpose.group, typed.days, now).map_err(said)?;
-        made.push(Made { purpose, authority: authority.pem(), issued });
+        made.push(Made { purpose, authority: authority.certificate_pem(), issued });
     }
     write(typed, &made)?;
     Ok(told(&typed.out, &made))
@@ -164,7 +163,7 @@ fn told(folder: &Path, made: &[Made]) -> Vec<String> {
     let shown = |name: &str| folder.join(name).display().to_string();
     let mut lines = Vec::new();
     for Made { purpose, issued, .. } in made {
-        let until = humantime::format_rfc3339_seconds(issued.until).to_string();
+        let until = humantime::format_rfc3339_seconds(issued.not_after).to_string();
         let day = until.split('T').next().unwrap_or_default();
         lines.push(format!("{}: {}; until {day}", shown(&format!("{}.crt", purpose.name)), purpose.may));
     }

@@ -5,7 +5,7 @@
 
 use super::super::{Exit, error_line, out};
 use crate::config::{Config, HypervisorConfig, NodeConfig, ProxmoxTokenConfig, ProxmoxTrust};
-use crate::hypervisor::proxmox::api::{ACT, Role, WATCH};
+use crate::hypervisor::proxmox::api::{ACT_ROLE, ProxmoxRole, WATCH_ROLE};
 
 /// The user who may do everything in Proxmox, and needs no role.
 const ROOT: &str = "root@pam";
@@ -33,17 +33,17 @@ fn lines(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &[&NodeCo
         format!("# Tokens for {name}. Run this on one host of that Proxmox cluster, as root."),
         String::new(),
         "# defib watches with this token, and cannot change anything with it.".to_owned(),
-        role(WATCH),
+        role(WATCH_ROLE),
     ];
     lines.extend(token(&proxmox.read_token));
-    lines.extend(allowed(&proxmox.read_token, WATCH, "/"));
+    lines.extend(allowed(&proxmox.read_token, WATCH_ROLE, "/"));
     if let Some(act) = &proxmox.write_token {
         lines.push(String::new());
         lines.push(
             "# defib starts, resumes and resets the VMs of your nodes with this token, and raises their CPU share."
                 .to_owned(),
         );
-        lines.push(role(ACT));
+        lines.push(role(ACT_ROLE));
         // Both may be the same token, or belong to the same user.
         lines.extend(token(act).into_iter().filter(|line| !lines.contains(line)).collect::<Vec<_>>());
         if nodes.iter().any(|node| node.vm_id.is_none()) {
@@ -51,14 +51,14 @@ fn lines(HypervisorConfig { name, proxmox }: &HypervisorConfig, nodes: &[&NodeCo
                 .push("# Replace each ID_OF_… by the id of that node's VM: `qm list` on its host shows it.".to_owned());
         }
         let id = |node: &&NodeConfig| node.vm_id.map_or_else(|| format!("ID_OF_{}", node.name), |vm| vm.to_string());
-        lines.extend(nodes.iter().flat_map(|node| allowed(act, ACT, &format!("/vms/{}", id(node)))));
+        lines.extend(nodes.iter().flat_map(|node| allowed(act, ACT_ROLE, &format!("/vms/{}", id(node)))));
     }
     lines.push(String::new());
     lines.extend(certificates(&proxmox.trust));
     lines
 }
 
-fn role(Role { name, privileges }: Role) -> String {
+fn role(ProxmoxRole { name, privileges }: ProxmoxRole) -> String {
     format!("pveum role add {name} --privs \"{}\"", privileges.join(" "))
 }
 
@@ -71,7 +71,7 @@ fn token(ProxmoxTokenConfig { id, secret_file }: &ProxmoxTokenConfig) -> Vec<Str
 }
 
 /// The role for a token and its user.
-fn allowed(ProxmoxTokenConfig { id, .. }: &ProxmoxTokenConfig, role: Role, path: &str) -> Vec<String> {
+fn allowed(ProxmoxTokenConfig { id, .. }: &ProxmoxTokenConfig, role: ProxmoxRole, path: &str) -> Vec<String> {
     let user = id.split('!').next().unwrap_or(id);
     let user = (user != ROOT).then(|| format!("pveum acl modify {path} --roles {} --users '{user}'", role.name));
     user.into_iter().chain([format!("pveum acl modify {path} --roles {} --tokens '{id}'", role.name)]).collect()

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 
 use defib_engine::observation::{Observation, ProbeData, ProbeOutcome, ProbePath, UnknownCause};
 
-use crate::clients::{Clients, ClusterClients};
+use crate::clients::{ClusterClients, FleetClients};
 
 /// A sentence for each missing privilege. `seen`: the observations of each cluster's machines.
-pub(in crate::cli) async fn lacking(clients: &Clients, seen: &[Observation]) -> Vec<String> {
+pub(in crate::cli) async fn lacking(clients: &FleetClients, seen: &[Observation]) -> Vec<String> {
     let mut lacking = BTreeSet::new();
     for cluster in clients.clusters() {
         lacking.extend(of(cluster, seen).await);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::text::name;
 use super::{error_line, home};
-use crate::client::talos::Endpoint;
+use crate::client::talos::TalosEndpoint;
 use crate::kubeconfig;
 use crate::yaml::{self, YamlErrors, YamlReader};
 
@@ -18,7 +18,7 @@ pub(super) struct Context {
     /// It or its cluster has the name of the talosconfig's cluster.
     matches: bool,
     /// `None`: it has no valid server.
-    pub(super) server: Result<Option<Endpoint>, Proxy>,
+    pub(super) server: Result<Option<TalosEndpoint>, Proxy>,
 }
 
 /// What shows that a server is a proxy or a tunnel.
@@ -36,7 +36,7 @@ pub(super) enum Proxy {
 
 impl Context {
     /// Its server, unless that is a proxy. Prints what the user should verify.
-    pub(super) fn direct_server(&self) -> Option<Endpoint> {
+    pub(super) fn direct_server(&self) -> Option<TalosEndpoint> {
         let name = self.name.escape_debug();
         if !self.matches {
             error_line(&format!("defib: no context has the cluster's name, so the current context {name} is taken"));
@@ -79,7 +79,7 @@ pub(super) fn read(file: &Path, cluster: &str) -> Result<Context, YamlErrors> {
     walk.finish(found)
 }
 
-fn server(context: &kubeconfig::KubeconfigContext<'_>) -> Result<Option<Endpoint>, Proxy> {
+fn server(context: &kubeconfig::KubeconfigContext<'_>) -> Result<Option<TalosEndpoint>, Proxy> {
     let (_, cluster) = context.cluster;
     let Some(url) = cluster.get_str("server") else { return Ok(None) };
     if url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/').contains('/') {
@@ -95,5 +95,5 @@ fn server(context: &kubeconfig::KubeconfigContext<'_>) -> Result<Option<Endpoint
     if has_token && !has_ca && !is_unverified {
         return Err(Proxy::PublicCa);
     }
-    Ok(Endpoint::read(url))
+    Ok(TalosEndpoint::parse(url))
 }

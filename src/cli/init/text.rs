@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::vip::Vip;
 use super::{Found, Plane};
-use crate::client::talos::{self as machine, Endpoint};
+use crate::client::talos::{self as machine, TalosEndpoint};
 use crate::config::{KubeconfigUser, TalosCredential};
 
 /// The usual port of API servers.
@@ -30,7 +30,7 @@ pub(super) struct Draft {
 pub(super) struct Api {
     pub(super) user: KubeconfigUser,
     /// The address of its server.
-    pub(super) server: Option<Endpoint>,
+    pub(super) server: Option<TalosEndpoint>,
 }
 
 impl Draft {
@@ -112,7 +112,7 @@ impl Draft {
         let own = server.filter(|server| server.address().is_some_and(|address| self.is_node(address)));
         let unusual = [
             own.filter(|server| server.port != API_PORT).map(|server| format!("apiserver: {}", server.port)),
-            (self.plane.port != machine::PORT).then(|| format!("talos: {}", self.plane.port)),
+            (self.plane.port != machine::TALOS_API_PORT).then(|| format!("talos: {}", self.plane.port)),
         ];
         let unusual: Vec<String> = unusual.into_iter().flatten().collect();
         (!unusual.is_empty()).then(|| format!("    ports: {{ {} }}", unusual.join(", ")))
@@ -155,12 +155,12 @@ mod tests {
                 told_by: told_by.map(|text| text.parse().unwrap()),
                 left_out: vec!["cp3\n.example".to_owned()],
             },
-            api: server.map(|server| Api { user, server: Endpoint::read(server) }),
+            api: server.map(|server| Api { user, server: TalosEndpoint::parse(server) }),
             folder: PathBuf::new(),
         };
         // Offline, and as if no node had answered: nobody is asked.
         let told_by = draft.plane.told_by.take();
-        let server = server.and_then(Endpoint::read);
+        let server = server.and_then(TalosEndpoint::parse);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         draft.vip = runtime.block_on(crate::cli::init::vip::find(server.as_ref(), &draft.plane, &draft.talos, true));
         draft.plane.told_by = told_by;

@@ -8,10 +8,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::text::API_PORT;
 use super::{ASK_WITHIN, Found, Plane, addresses};
-use crate::client::credential::Credential;
-use crate::client::kept::Kept;
+use crate::client::credential::ConfigFileCredential;
+use crate::client::credential_cache::CredentialCache;
 use crate::client::talos::state::NodeAddresses;
-use crate::client::talos::{self as machine, Endpoint};
+use crate::client::talos::{self as machine, TalosEndpoint};
 use crate::config::TalosCredential;
 
 /// A VIP, and how it was found.
@@ -23,7 +23,7 @@ pub(super) struct Vip {
 
 /// The VIP, if there is exactly one address that can be it. `server` is where a kubeconfig leads.
 pub(super) async fn find(
-    server: Option<&Endpoint>,
+    server: Option<&TalosEndpoint>,
     plane: &Plane,
     talos: &TalosCredential,
     offline: bool,
@@ -61,12 +61,14 @@ pub(super) async fn find(
 
 /// Every node with all its addresses; none if a node does not say them.
 async fn carried(plane: &Plane, talos: &TalosCredential) -> Option<Vec<(Found, Vec<IpAddr>)>> {
-    let (credential, until) = (Arc::new(Kept::new(Credential::new(talos))), Instant::now() + ASK_WITHIN);
+    let (credential, until) =
+        (Arc::new(CredentialCache::new(ConfigFileCredential::new(talos))), Instant::now() + ASK_WITHIN);
     let mut asking = JoinSet::new();
     for node in plane.nodes.iter().cloned() {
-        let machine = machine::Talos::new(Arc::clone(&credential), SocketAddr::new(node.address, plane.port));
+        let machine = machine::TalosClient::new(Arc::clone(&credential), SocketAddr::new(node.address, plane.port));
         asking.spawn(async move {
-            let all = timeout_at(until, machine.resource::<NodeAddresses>("current", ASK_WITHIN)).await.ok()?.ok()?;
+            let all =
+                timeout_at(until, machine.read_resource::<NodeAddresses>("current", ASK_WITHIN)).await.ok()?.ok()?;
             let address = |bytes: &[u8]| {
                 <[u8; 4]>::try_from(bytes)
                     .map(IpAddr::from)

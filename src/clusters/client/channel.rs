@@ -1,18 +1,18 @@
-//! One held gRPC connection to one address, over TLS with defib's own certificate.
+//! A cached gRPC connection to one address, over TLS with defib's own certificate.
 //!
-//! tonic's channel reconnects by itself and hides that a connection ended. So tonic gets one finished connection, and
-//! defib drops the channel at the first trouble.
+//! tonic's channel reconnects automatically and hides that a connection ended. So tonic gets one established
+//! connection, and defib drops the channel at the first error.
 //!
-//! - A held connection that turns out to be closed says nothing about the server. defib dials the address again, once,
-//!   within the same deadline.
-//! - A held connection that does not answer does not show whether the process or the machine is gone. defib dials the
-//!   address at the same time, and the failure names the stage that failed.
-//! - A held connection is dropped when the server's certificate expires.
+//! - A cached connection that turns out to be closed says nothing about the server. defib redials once, within the same
+//!   deadline.
+//! - An unresponsive cached connection does not show whether the process or the machine is gone. defib dials the
+//!   address concurrently, and the failure names the stage that failed.
+//! - A cached connection is dropped when the server's certificate expires.
 //! - defib sends no HTTP/2 pings, because Talos answers them with GOAWAY.
-//! - The end of a held connection calls [`OnDisconnect`]. It is read from the stream itself, which HTTP/2 always reads,
-//!   also while no request is under way.
+//! - The end of a cached connection calls [`OnDisconnect`]. It is detected on the stream itself, which HTTP/2 always
+//!   reads, even while no request is in flight.
 
-mod dialling;
+mod shared_dial;
 
 use std::convert::Infallible;
 use std::error::Error as _;
@@ -40,40 +40,40 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
 use super::connection_age::ConnectionAge;
-use super::disconnect::{Line, OnDisconnect};
-use super::{CONNECT_WITHIN, Trouble, detail, failure, tls, turn};
-use dialling::{DIALS_FOR, Dial, Dialling};
+use super::disconnect::{DisconnectNotifier, OnDisconnect};
+use super::{CONNECT_TIMEOUT, ProbeError, failure, handshake_queue, sanitize_detail, tls};
+use shared_dial::{DIAL_TIMEOUT, DialState, SharedDial};
 
-/// When a server does not answer, its address is dialled again at most this long before the deadline. This is a little
-/// longer than a dial may take.
-const LEAD_MAX: Duration = CONNECT_WITHIN.saturating_add(Duration::from_millis(100));
+/// When a server does not respond, its address is redialed at most this long before the deadline. Slightly longer than
+/// the connect timeout.
+const MAX_REDIAL_LEAD: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
-/// An address, and the held connection to it if there is one. Requests go through a `Speaker`.
-pub struct Held<Speaker = Channel> {
+/// An address and the cached connection to it, if any. Requests go through a client of type `Speaker`.
+pub struct CachedConnection<Speaker = Channel> {
     address: SocketAddr,
     on_disconnect: OnDisconnect,
-    speaker: fn(Channel) -> Made<Speaker>,
-    open: Arc<Mutex<Option<Open<Speaker>>>>,
-    dialling: Dialling<(Speaker, Line)>,
+    make_client: fn(Channel) -> ClientFuture<Speaker>,
+    open: Arc<Mutex<Option<OpenConnection<Speaker>>>>,
+    shared_dial: SharedDial<(Speaker, DisconnectNotifier)>,
 }
 
-/// The future that makes a speaker from a fresh connection, once a connection.
-pub type Made<Speaker> = Pin<Box<dyn Future<Output = Result<Speaker, Status>> + Send>>;
+/// The future that builds a client from a new connection, once per connection.
+pub type ClientFuture<Speaker> = Pin<Box<dyn Future<Output = Result<Speaker, Status>> + Send>>;
 
-/// A held connection. When it is dropped, its end is no longer reported.
-struct Open<Speaker> {
-    speaker: Speaker,
-    line: Line,
+/// An open connection. Once it is dropped, its disconnect is no longer reported.
+struct OpenConnection<Speaker> {
+    client: Speaker,
+    notifier: DisconnectNotifier,
     age: ConnectionAge,
 }
 
-impl<Speaker> Drop for Open<Speaker> {
+impl<Speaker> Drop for OpenConnection<Speaker> {
     fn drop(&mut self) {
-        self.line.let_go();
+        self.notifier.suppress();
     }
 }
 
-impl<Speaker> fmt::Debug for Held<Speaker> {
+impl<Speaker> fmt::Debug for CachedConnection<Speaker> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Held")
             .field("address", &self.address)
@@ -82,65 +82,68 @@ impl<Speaker> fmt::Debug for Held<Speaker> {
     }
 }
 
-impl Held {
-    /// Requests go through the channel itself. Nothing is dialled yet.
+impl CachedConnection {
+    /// Sends requests through the channel itself. Does not dial yet.
     #[must_use]
-    pub fn new(address: SocketAddr) -> Held {
-        Held::speaking(address, |channel| Box::pin(ready(Ok(channel))))
+    pub fn new(address: SocketAddr) -> CachedConnection {
+        CachedConnection::with_client(address, |channel| Box::pin(ready(Ok(channel))))
     }
 }
 
-impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
-    /// Requests go through the speaker of each connection. Nothing is dialled yet.
+impl<Speaker: Clone + Send + Sync + 'static> CachedConnection<Speaker> {
+    /// Sends requests through a client that is built for each connection. Does not dial yet.
     #[must_use]
-    pub fn speaking(address: SocketAddr, speaker: fn(Channel) -> Made<Speaker>) -> Held<Speaker> {
-        Held {
+    pub fn with_client(
+        address: SocketAddr,
+        make_client: fn(Channel) -> ClientFuture<Speaker>,
+    ) -> CachedConnection<Speaker> {
+        CachedConnection {
             address,
             on_disconnect: OnDisconnect::default(),
-            speaker,
+            make_client,
             open: Arc::default(),
-            dialling: Dialling::default(),
+            shared_dial: SharedDial::default(),
         }
     }
 
-    /// Calls this when the held connection ends by itself.
+    /// Sets the callback for when the cached connection ends unexpectedly.
     #[must_use]
-    pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> Held<Speaker> {
-        Held { on_disconnect, ..self }
+    pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> CachedConnection<Speaker> {
+        CachedConnection { on_disconnect, ..self }
     }
 
-    /// Asks over the held connection, or over a new one with the configuration from `config`. All callers share the
-    /// connection. If there is none, they share the dial.
+    /// Sends a request over the cached connection, or over a new one with the configuration from `config`. All callers
+    /// share the connection or, if there is none, the dial.
     ///
     /// # Errors
-    /// [`Trouble`]; `deadline` includes the dial.
-    pub async fn ask<
+    /// [`ProbeError`]; `timeout` includes the dial.
+    pub async fn call<
         T,
         F: Future<Output = Result<T, Status>>,
-        C: Future<Output = Result<Arc<ClientConfig>, Trouble>>,
+        C: Future<Output = Result<Arc<ClientConfig>, ProbeError>>,
     >(
         &self,
         config: impl Fn(AwakeInstant) -> C,
-        deadline: Duration,
-        question: impl Fn(Speaker) -> F,
-    ) -> Result<T, Trouble> {
-        let until = AwakeInstant::now() + deadline;
-        self.held().take_if(|open| !open.age.is_current());
-        let held = self.held().as_ref().map(|open| open.speaker.clone());
-        if let Some(speaker) = held {
-            let lead = LEAD_MAX.min(deadline * 2 / 3);
-            match self.unless_mute(self.answer(until, question(speaker)), until, lead).await {
-                Err(Trouble::Failed(ProbeFailure::Reset)) => {}
-                answer => return answer,
+        timeout: Duration,
+        request: impl Fn(Speaker) -> F,
+    ) -> Result<T, ProbeError> {
+        let deadline = AwakeInstant::now() + timeout;
+        self.lock_open().take_if(|open| !open.age.is_current());
+        let cached = self.lock_open().as_ref().map(|open| open.client.clone());
+        if let Some(client) = cached {
+            let lead = MAX_REDIAL_LEAD.min(timeout * 2 / 3);
+            match self.await_with_redial(self.await_response(deadline, request(client)), deadline, lead).await {
+                Err(ProbeError::Failed(ProbeFailure::Reset)) => {}
+                response => return response,
             }
         }
-        let config = config(until).await?;
-        let speaker = self.dialling.joined(until, |tell| {
-            let by = AwakeInstant::now() + DIALS_FOR;
-            self.made(config, by, move |reached| drop(tell.send_replace(reached)))
+        let config = config(deadline).await?;
+        let client = self.shared_dial.join_or_start(deadline, |report| {
+            let dial_deadline = AwakeInstant::now() + DIAL_TIMEOUT;
+            self.connect_future(config, dial_deadline, move |progress| drop(report.send_replace(progress)))
         });
-        let (speaker, line) = speaker.await?;
-        self.answer(until, question(speaker)).await.map_err(|trouble| refused(trouble, &line))
+        let (client, notifier) = client.await?;
+        self.await_response(deadline, request(client)).await.map_err(|error| prefer_rejection(error, &notifier))
     }
 
     /// The address without its port.
@@ -148,114 +151,119 @@ impl<Speaker: Clone + Send + Sync + 'static> Held<Speaker> {
         self.address.ip().to_string()
     }
 
-    /// Waits for an answer over a held connection. When the answer is late, the address is dialled at the same time,
-    /// `lead` before the end. If that fails too, its failure counts, because then not even the machine's kernel
-    /// answers.
-    async fn unless_mute<T>(
+    /// Waits for a response over a cached connection. If it is late, dials the address concurrently, `lead` before the
+    /// deadline. If that fails too, its failure is reported, because then not even the machine's kernel responds.
+    async fn await_with_redial<T>(
         &self,
-        answer: impl Future<Output = Result<T, Trouble>>,
-        until: AwakeInstant,
+        response: impl Future<Output = Result<T, ProbeError>>,
+        deadline: AwakeInstant,
         lead: Duration,
-    ) -> Result<T, Trouble> {
-        let mut dialled = None;
-        let beside = async {
-            sleep_until(until.checked_sub(lead).unwrap_or(until)).await;
-            dialled = failure::dial(self.address, until).await.err();
+    ) -> Result<T, ProbeError> {
+        let mut dial_error = None;
+        let redial = async {
+            sleep_until(deadline.checked_sub(lead).unwrap_or(deadline)).await;
+            dial_error = failure::dial(self.address, deadline).await.err();
             pending::<Infallible>().await
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            never = beside => match never {},
-            answer = answer => answer,
+            never = redial => match never {},
+            response = response => response,
         };
-        match (answer, dialled) {
-            (Err(Trouble::Failed(ProbeFailure::Timeout(_))), Some(Trouble::Failed(failure))) => Err(failure.into()),
-            (answer, _) => answer,
+        match (response, dial_error) {
+            (Err(ProbeError::Failed(ProbeFailure::Timeout(_))), Some(ProbeError::Failed(failure))) => {
+                Err(failure.into())
+            }
+            (response, _) => response,
         }
     }
 
-    /// Makes a connection and holds it from then on, in place of any earlier one.
+    /// Opens a connection and caches it, replacing any earlier one.
     ///
     /// # Errors
-    /// [`Trouble`]; then no request was sent.
-    pub async fn connect(&self, config: Arc<ClientConfig>, until: AwakeInstant) -> Result<Speaker, Trouble> {
-        self.made(config, until, |_| ()).await.map(|(speaker, _)| speaker)
+    /// [`ProbeError`]; then no request was sent.
+    pub async fn connect(&self, config: Arc<ClientConfig>, deadline: AwakeInstant) -> Result<Speaker, ProbeError> {
+        self.connect_future(config, deadline, |_| ()).await.map(|(client, _)| client)
     }
 
-    /// The same as a separate future, which reports its progress through `tell`.
-    fn made<C: Fn(Dial<(Speaker, Line)>) + Send + 'static>(
+    /// Like [`Self::connect`], as a detached future that reports its progress through `report`.
+    fn connect_future<C: Fn(DialState<(Speaker, DisconnectNotifier)>) + Send + 'static>(
         &self,
         config: Arc<ClientConfig>,
-        until: AwakeInstant,
-        tell: C,
-    ) -> impl Future<Output = Result<(Speaker, Line), Trouble>> + Send + use<Speaker, C> {
-        let (address, speaker, open, line) =
-            (self.address, self.speaker, Arc::clone(&self.open), self.on_disconnect.line());
+        deadline: AwakeInstant,
+        report: C,
+    ) -> impl Future<Output = Result<(Speaker, DisconnectNotifier), ProbeError>> + Send + use<Speaker, C> {
+        let (address, make_client, open, notifier) =
+            (self.address, self.make_client, Arc::clone(&self.open), self.on_disconnect.notifier());
         async move {
-            let made = async {
-                let (channel, certificate) = dial(address, &config, until, line.clone(), tell).await?;
-                let made = timeout_at(until, speaker(channel)).await;
-                let speaker = made
+            let connecting = async {
+                let (channel, certificate) = dial(address, &config, deadline, notifier.clone(), report).await?;
+                let built = timeout_at(deadline, make_client(channel)).await;
+                let client = built
                     .map_err(|_| ProbeFailure::Timeout(TimeoutStage::Handshake))?
-                    .map_err(|status| of_status(&status))?;
-                Ok((speaker, ConnectionAge::new(&[certificate], None)))
+                    .map_err(|status| classify_status(&status))?;
+                Ok((client, ConnectionAge::new(&[certificate], None)))
             };
-            let (speaker, age) = made.await.map_err(|trouble| refused(trouble, &line))?;
+            let (client, age) = connecting.await.map_err(|error| prefer_rejection(error, &notifier))?;
             *open.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(Open { speaker: speaker.clone(), line: line.clone(), age });
-            Ok((speaker, line))
+                Some(OpenConnection { client: client.clone(), notifier: notifier.clone(), age });
+            Ok((client, notifier))
         }
     }
 
-    /// Makes a connection beside the held one, and returns it with the server's certificate in DER form.
+    /// Opens a separate, uncached connection, and returns it with the server's DER certificate.
     ///
     /// # Errors
-    /// [`Trouble`]; then no request was sent.
-    pub async fn apart(&self, config: &ClientConfig, until: AwakeInstant) -> Result<(Channel, Vec<u8>), Trouble> {
-        dial(self.address, config, until, OnDisconnect::default().line(), |_: Dial<()>| ()).await
+    /// [`ProbeError`]; then no request was sent.
+    pub async fn connect_uncached(
+        &self,
+        config: &ClientConfig,
+        deadline: AwakeInstant,
+    ) -> Result<(Channel, Vec<u8>), ProbeError> {
+        dial(self.address, config, deadline, OnDisconnect::default().notifier(), |_: DialState<()>| ()).await
     }
 
-    /// Waits for the answer to one request, and drops the held connection if the connection failed.
+    /// Waits for the response to one request, and drops the cached connection if the connection failed.
     ///
     /// # Errors
-    /// [`Trouble`]; the request may have arrived.
-    pub async fn answer<T>(
+    /// [`ProbeError`]; the request may have arrived.
+    pub async fn await_response<T>(
         &self,
-        until: AwakeInstant,
-        question: impl Future<Output = Result<T, Status>>,
-    ) -> Result<T, Trouble> {
-        let status = match timeout_at(until, question).await {
-            Ok(Ok(answer)) => return Ok(answer),
+        deadline: AwakeInstant,
+        request: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, ProbeError> {
+        let status = match timeout_at(deadline, request).await {
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => status,
             Err(_) => {
-                // The next request dials. That distinguishes a hanging process from a dead machine.
-                *self.held() = None;
+                // The next request redials, which distinguishes a hung process from a dead machine.
+                *self.lock_open() = None;
                 return Err(ProbeFailure::Timeout(TimeoutStage::Response).into());
             }
         };
         if status.source().is_some() {
-            *self.held() = None;
+            *self.lock_open() = None;
         }
-        Err(of_status(&status))
+        Err(classify_status(&status))
     }
 
-    /// The held connection, if there is one.
-    pub(crate) fn current(&self) -> Option<(Speaker, Line)> {
-        self.held().as_ref().map(|open| (open.speaker.clone(), open.line.clone()))
+    /// Returns the cached connection, if any.
+    pub(crate) fn current(&self) -> Option<(Speaker, DisconnectNotifier)> {
+        self.lock_open().as_ref().map(|open| (open.client.clone(), open.notifier.clone()))
     }
 
-    fn held(&self) -> std::sync::MutexGuard<'_, Option<Open<Speaker>>> {
+    fn lock_open(&self) -> std::sync::MutexGuard<'_, Option<OpenConnection<Speaker>>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A connection that was closed at once may have been refused: then the refusal is the reason.
-fn refused(trouble: Trouble, line: &Line) -> Trouble {
-    match (trouble, line.refusal()) {
-        (Trouble::Failed(ProbeFailure::Reset), Some(words)) => {
-            Trouble::Unknown(UnknownCause::Unauthorized(words.to_owned()))
+/// A connection that was closed immediately may have been rejected by the server. If so, reports the rejection instead.
+fn prefer_rejection(error: ProbeError, notifier: &DisconnectNotifier) -> ProbeError {
+    match (error, notifier.rejection()) {
+        (ProbeError::Failed(ProbeFailure::Reset), Some(reason)) => {
+            ProbeError::Unknown(UnknownCause::Unauthorized(reason.to_owned()))
         }
-        (trouble, _) => trouble,
+        (error, _) => error,
     }
 }
 
@@ -263,35 +271,35 @@ fn refused(trouble: Trouble, line: &Line) -> Trouble {
 async fn dial<Speaker>(
     address: SocketAddr,
     config: &ClientConfig,
-    until: AwakeInstant,
-    line: Line,
-    tell: impl Fn(Dial<Speaker>),
-) -> Result<(Channel, Vec<u8>), Trouble> {
-    let tcp = failure::dial(address, until).await?;
-    tell(Dial::Waiting);
+    deadline: AwakeInstant,
+    notifier: DisconnectNotifier,
+    report: impl Fn(DialState<Speaker>),
+) -> Result<(Channel, Vec<u8>), ProbeError> {
+    let tcp = failure::dial(address, deadline).await?;
+    report(DialState::Queued);
     let mut config = config.clone();
     config.alpn_protocols = vec![b"h2".to_vec()];
     let name = ServerName::from(address.ip());
-    let shake = TlsConnector::from(Arc::new(config)).connect(name, tcp);
-    let stream = turn::taken(until, shake, move || tell(Dial::Shaking)).await?;
-    let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let shown = shown.map(|certificate| certificate.to_vec()).unwrap_or_default();
-    let origin = http::Uri::try_from(format!("https://{address}")).map_err(Trouble::own_side)?;
+    let handshake = TlsConnector::from(Arc::new(config)).connect(name, tcp);
+    let stream = handshake_queue::run_handshake(deadline, handshake, move || report(DialState::Handshaking)).await?;
+    let server_cert = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    let server_cert = server_cert.map(|certificate| certificate.to_vec()).unwrap_or_default();
+    let origin = http::Uri::try_from(format!("https://{address}")).map_err(ProbeError::local)?;
     // The endpoint itself has the scheme http, because defib makes the TLS connection and not tonic.
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(Trouble::own_side)?.origin(origin);
-    let made = endpoint.connect_with_connector(Once(Some(Watched { stream, line })));
-    match timeout_at(until, made).await {
-        Ok(Ok(channel)) => Ok((channel, shown)),
-        Ok(Err(error)) => Err(of_status(&Status::from_error(Box::new(error)))),
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(ProbeError::local)?.origin(origin);
+    let connecting = endpoint.connect_with_connector(OneShotConnector(Some(MonitoredStream { stream, notifier })));
+    match timeout_at(deadline, connecting).await {
+        Ok(Ok(channel)) => Ok((channel, server_cert)),
+        Ok(Err(error)) => Err(classify_status(&Status::from_error(Box::new(error)))),
         Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into()),
     }
 }
 
-/// Gives its connection to the first caller, and an error to all others.
-struct Once(Option<Watched>);
+/// A connector that gives its connection to the first caller, and an error to all others.
+struct OneShotConnector(Option<MonitoredStream>);
 
-impl Service<http::Uri> for Once {
-    type Response = TokioIo<Watched>;
+impl Service<http::Uri> for OneShotConnector {
+    type Response = TokioIo<MonitoredStream>;
     type Error = io::Error;
     type Future = Ready<io::Result<Self::Response>>;
 
@@ -305,37 +313,37 @@ impl Service<http::Uri> for Once {
 }
 
 /// A stream that reports when the other side ends it.
-struct Watched {
+struct MonitoredStream {
     stream: TlsStream<TcpStream>,
-    line: Line,
+    notifier: DisconnectNotifier,
 }
 
-impl Watched {
-    fn hears_refusal<T>(&self, end: &io::Result<T>) {
-        if let Some(words) = end.as_ref().err().and_then(tls::behind).and_then(tls::refuses_us) {
-            self.line.refused(words);
+impl MonitoredStream {
+    fn record_rejection<T>(&self, result: &io::Result<T>) {
+        if let Some(reason) = result.as_ref().err().and_then(tls::as_rustls_error).and_then(tls::client_rejection) {
+            self.notifier.set_rejection(reason);
         }
     }
 
     /// When writing fails, the server may have sent a reason before it closed. So that is read first.
     fn after_write<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(Err(_)) = &written {
-            let end = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut ReadBuf::new(&mut [0; 1])));
-            self.hears_refusal(&end);
+            let result = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut ReadBuf::new(&mut [0; 1])));
+            self.record_rejection(&result);
         }
         written
     }
 }
 
-impl AsyncRead for Watched {
+impl AsyncRead for MonitoredStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (before, room) = (buffer.filled().len(), buffer.remaining());
+        let (before, capacity) = (buffer.filled().len(), buffer.remaining());
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         match &read {
-            Poll::Ready(Ok(())) if room == 0 || buffer.filled().len() > before => {}
-            Poll::Ready(end) => {
-                self.hears_refusal(end);
-                self.line.ended();
+            Poll::Ready(Ok(())) if capacity == 0 || buffer.filled().len() > before => {}
+            Poll::Ready(result) => {
+                self.record_rejection(result);
+                self.notifier.notify_disconnect();
             }
             Poll::Pending => {}
         }
@@ -343,7 +351,7 @@ impl AsyncRead for Watched {
     }
 }
 
-impl AsyncWrite for Watched {
+impl AsyncWrite for MonitoredStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.after_write(cx, written)
@@ -369,21 +377,21 @@ impl AsyncWrite for Watched {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // After a shutdown defib sends no more requests.
-        self.line.let_go();
+        self.notifier.suppress();
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 
-/// What a gRPC status means. A status with a source was made on our side, from a connection that failed.
-pub(crate) fn of_status(status: &Status) -> Trouble {
+/// Classifies a gRPC status. A status with a source was created locally, from a failed connection.
+pub(crate) fn classify_status(status: &Status) -> ProbeError {
     let mut source = status.source();
     while let Some(error) = source {
         if let Some(error) = error.downcast_ref::<io::Error>() {
             // HTTP/2 keeps the kind and the text of an error, not rustls's error itself.
-            if let Some(words) = tls::refuses_us_in_words(&error.to_string()) {
-                return Trouble::Unknown(UnknownCause::Unauthorized(words.to_owned()));
+            if let Some(reason) = tls::client_rejection_from_message(&error.to_string()) {
+                return ProbeError::Unknown(UnknownCause::Unauthorized(reason.to_owned()));
             }
-            return failure::trouble_of_io(error, TimeoutStage::Response);
+            return failure::probe_error_from_io(error, TimeoutStage::Response);
         }
         if error.is::<LengthLimitError>() {
             return ProbeFailure::TooLarge.into();
@@ -394,16 +402,16 @@ pub(crate) fn of_status(status: &Status) -> Trouble {
         source = error.source();
     }
     if status.source().is_some() {
-        return ProbeFailure::Protocol(detail(status.message())).into();
+        return ProbeFailure::Protocol(sanitize_detail(status.message())).into();
     }
-    said(status.code(), status.message())
+    classify_code(status.code(), status.message())
 }
 
-/// The meaning of a gRPC code and text from the server.
-pub(crate) fn said(code: Code, text: &str) -> Trouble {
-    let text = detail(text);
+/// Classifies a gRPC code and message from the server.
+pub(crate) fn classify_code(code: Code, text: &str) -> ProbeError {
+    let text = sanitize_detail(text);
     match code {
-        Code::Unauthenticated | Code::PermissionDenied => Trouble::Unknown(UnknownCause::Unauthorized(text)),
+        Code::Unauthenticated | Code::PermissionDenied => ProbeError::Unknown(UnknownCause::Unauthorized(text)),
         // tonic marks a message that is too large only by this text.
         Code::OutOfRange if text.starts_with("Error, decoded message length too large") => {
             ProbeFailure::TooLarge.into()

@@ -1,8 +1,8 @@
-//! Cluster API's objects of one cluster, read from the management cluster: its Cluster, and one list of its
-//! control-plane Machines for all nodes.
+//! Reads one cluster's Cluster API objects from the management cluster: its Cluster, and one list of its control-plane
+//! Machines for all nodes.
 //!
-//! The nodes' probes share an answer, and wait for each other, so one request at most is under way. Not here: what the
-//! objects say (`objects`), and for how long that counts (the engine).
+//! The nodes' probes share a response and wait for each other, so at most one request is in flight. `objects`
+//! interprets the objects, and the engine decides how long the result is valid.
 
 mod objects;
 #[cfg(test)]
@@ -16,49 +16,49 @@ use defib_engine::observation::{ClusterApiState, ProbeFailure, UnknownCause};
 use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 
-use super::credential::Credential;
-use super::kept::Kept;
-use super::kubeconfig::Server;
-use super::kubernetes::{self, Answer, Connection};
-use super::{Trouble, detail, named};
-use objects::{Cluster, Machines};
+use super::credential::ConfigFileCredential;
+use super::credential_cache::CredentialCache;
+use super::kubeconfig::KubeconfigServer;
+use super::kubernetes::{self, ApiServerConnection, ApiServerResponse};
+use super::{ProbeError, dns, sanitize_detail};
+use objects::{CapiCluster, CapiMachineList};
 
 /// The versions of `cluster.x-k8s.io` that defib reads. Cluster API serves the first from 1.11 on.
-const VERSIONS: [&str; 2] = ["v1beta2", "v1beta1"];
-/// An answer serves the scheduled probes of all nodes for this long: a little less than their interval.
-const SERVES: Duration = Duration::from_secs(9);
-/// The probes before an action are sent together, and share an answer that is at most this old.
-const SERVES_CLOSELY: Duration = Duration::from_millis(500);
-/// The limit of an answer. A Machine with all its conditions and managed fields has some 10 KiB.
-const BODY_BYTES_MAX: usize = 1024 * 1024;
+const API_VERSIONS: [&str; 2] = ["v1beta2", "v1beta1"];
+/// How long a response is cached for the scheduled probes of all nodes: slightly less than their interval.
+const CACHE_TTL: Duration = Duration::from_secs(9);
+/// The probes before an action are sent together, and share a response that is at most this old.
+const BYPASS_CACHE_TTL: Duration = Duration::from_millis(500);
+/// The maximum size of a response. A Machine with all its conditions and managed fields has about 10 KiB.
+const MAX_BODY_BYTES: usize = 1024 * 1024;
 
-/// One cluster's place in a management cluster.
+/// A client for one cluster's objects in a management cluster.
 #[derive(Debug)]
-pub struct Management {
-    credential: Kept,
+pub struct ClusterApiClient {
+    credential: CredentialCache,
     namespace: String,
     name: String,
-    state: Mutex<State>,
+    state: Mutex<CapiClientState>,
 }
 
-/// The result of one reading.
-type Objects = Result<(Cluster, Machines), Trouble>;
+/// The result of one fetch.
+type CapiFetchResult = Result<(CapiCluster, CapiMachineList), ProbeError>;
 
 #[derive(Debug, Default)]
-struct State {
-    connection: Option<Connection>,
-    /// The place in [`VERSIONS`] of the version that is asked first.
-    version: usize,
-    /// The last result, and when it came.
-    last: Option<(time::Instant, Objects)>,
+struct CapiClientState {
+    connection: Option<ApiServerConnection>,
+    /// The index in [`API_VERSIONS`] of the version that is tried first.
+    version_index: usize,
+    /// The last result, and when it arrived.
+    cached: Option<(time::Instant, CapiFetchResult)>,
 }
 
-impl Management {
-    /// Nothing is opened or dialled yet.
+impl ClusterApiClient {
+    /// Does not open a file or dial yet.
     #[must_use]
-    pub fn new(config: &defib_config::ClusterApiConfig) -> Management {
-        let credential = Kept::new(Credential::with_server(&config.management));
-        Management {
+    pub fn new(config: &defib_config::ClusterApiConfig) -> ClusterApiClient {
+        let credential = CredentialCache::new(ConfigFileCredential::with_server(&config.management));
+        ClusterApiClient {
             credential,
             namespace: config.namespace.clone(),
             name: config.name.clone(),
@@ -66,79 +66,92 @@ impl Management {
         }
     }
 
-    /// The marks on the Machine with this node's name or address. `closely`: the answer of the last round will not do.
+    /// Returns the status of the Machine with this node's name or address. With `bypass_cache`, the response of the
+    /// last probe round is not reused.
     ///
     /// # Errors
-    /// [`Trouble`] with the management cluster.
-    pub async fn marks(
+    /// [`ProbeError`] if the request to the management cluster fails.
+    pub async fn machine_status(
         &self,
         node: (&str, IpAddr),
-        closely: bool,
-        deadline: Duration,
-    ) -> Result<ClusterApiState, Trouble> {
-        let until = AwakeInstant::now() + deadline;
+        bypass_cache: bool,
+        timeout: Duration,
+    ) -> Result<ClusterApiState, ProbeError> {
+        let deadline = AwakeInstant::now() + timeout;
         let mut state = self.state.lock().await;
-        let serves = if closely { SERVES_CLOSELY } else { SERVES };
-        let last = match state.last.take().filter(|(at, _)| at.elapsed() < serves) {
+        let ttl = if bypass_cache { BYPASS_CACHE_TTL } else { CACHE_TTL };
+        let last = match state.cached.take().filter(|(at, _)| at.elapsed() < ttl) {
             Some(last) => last,
             None => {
-                let read = self.read(&mut state, until).await;
-                (time::Instant::now(), read)
+                let result = self.fetch(&mut state, deadline).await;
+                (time::Instant::now(), result)
             }
         };
-        let (_, read) = state.last.insert(last);
+        let (_, result) = state.cached.insert(last);
         let now = time::SystemTime::now();
-        read.as_ref().map(|(cluster, machines)| objects::marks(cluster, machines, node, now)).map_err(Clone::clone)
+        result
+            .as_ref()
+            .map(|(cluster, machines)| objects::machine_status(cluster, machines, node, now))
+            .map_err(Clone::clone)
     }
 
-    async fn read(&self, state: &mut State, until: AwakeInstant) -> Objects {
-        let Management { namespace, name, .. } = self;
-        for _ in VERSIONS {
-            let folder = format!("/apis/cluster.x-k8s.io/{}/namespaces/{namespace}", VERSIONS[state.version]);
-            let cluster = self.get(state, &format!("{folder}/clusters/{name}"), until).await?;
+    async fn fetch(&self, state: &mut CapiClientState, deadline: AwakeInstant) -> CapiFetchResult {
+        let ClusterApiClient { namespace, name, .. } = self;
+        for _ in API_VERSIONS {
+            let base_path =
+                format!("/apis/cluster.x-k8s.io/{}/namespaces/{namespace}", API_VERSIONS[state.version_index]);
+            let cluster = self.get(state, &format!("{base_path}/clusters/{name}"), deadline).await?;
             if cluster.status == 404 {
-                state.version = (state.version + 1) % VERSIONS.len();
+                state.version_index = (state.version_index + 1) % API_VERSIONS.len();
                 continue;
             }
-            let cluster = parsed(cluster)?;
+            let cluster = parse_response(cluster)?;
             let labels = format!("cluster.x-k8s.io%2Fcluster-name%3D{name},cluster.x-k8s.io%2Fcontrol-plane");
-            let machines = self.get(state, &format!("{folder}/machines?labelSelector={labels}"), until).await?;
-            return Ok((cluster, parsed(machines)?));
+            let machines = self.get(state, &format!("{base_path}/machines?labelSelector={labels}"), deadline).await?;
+            return Ok((cluster, parse_response(machines)?));
         }
         let detail = format!("the management cluster has no Cluster {name} in the namespace {namespace}");
         Err(ProbeFailure::Status { code: 404, detail }.into())
     }
 
-    /// Asks over the kept connection. If the server has closed that, a new one replaces it.
-    async fn get(&self, state: &mut State, path: &str, until: AwakeInstant) -> Result<Answer, Trouble> {
-        let access = self.credential.access(until).await?;
-        if let Some(mut kept) = state.connection.take().filter(|kept| kept.serves(&access)) {
-            match kept.get(path, until).await {
-                Err(Trouble::Failed(ProbeFailure::Reset)) => {}
-                answer => {
-                    state.connection = Some(kept).filter(|_| answer.is_ok());
-                    return answer?.authorized();
+    /// Sends a request over the cached connection, or over a new one if the server has closed it.
+    async fn get(
+        &self,
+        state: &mut CapiClientState,
+        path: &str,
+        deadline: AwakeInstant,
+    ) -> Result<ApiServerResponse, ProbeError> {
+        let access = self.credential.client_auth(deadline).await?;
+        if let Some(mut cached) = state.connection.take().filter(|cached| cached.is_reusable(&access)) {
+            match cached.get(path, deadline).await {
+                Err(ProbeError::Failed(ProbeFailure::Reset)) => {}
+                response => {
+                    state.connection = Some(cached).filter(|_| response.is_ok());
+                    return response?.check_authorized();
                 }
             }
         }
-        let own_side = |text: String| Trouble::Unknown(UnknownCause::LocalError(text));
-        let endpoints = self.credential.look(until).await.holds.endpoints;
-        let server = endpoints.first().and_then(|url| Server::of(url));
-        let Server { host, port } = server.ok_or_else(|| own_side("the kubeconfig names no server".to_owned()))?;
-        let addresses = match timeout_at(until, named::addresses(&host, port)).await {
-            Ok(found) => found.map_err(|error| own_side(format!("cannot resolve {host}: {error}")))?,
-            Err(_) => return Err(own_side(format!("cannot resolve {host} in time"))),
+        let local_error = |text: String| ProbeError::Unknown(UnknownCause::LocalError(text));
+        let endpoints = self.credential.check_status(deadline).await.metadata.endpoints;
+        let server = endpoints.first().and_then(|url| KubeconfigServer::parse(url));
+        let KubeconfigServer { host, port } =
+            server.ok_or_else(|| local_error("the kubeconfig names no server".to_owned()))?;
+        let addresses = match timeout_at(deadline, dns::resolve_host(&host, port)).await {
+            Ok(resolved) => resolved.map_err(|error| local_error(format!("cannot resolve {host}: {error}")))?,
+            Err(_) => return Err(local_error(format!("cannot resolve {host} in time"))),
         };
-        let mut connection = kubernetes::open_named(&host, &addresses, access, until).await?.reading(BODY_BYTES_MAX);
-        let answer = connection.get(path, until).await?;
+        let mut connection =
+            kubernetes::connect_to_host(&host, &addresses, access, deadline).await?.with_body_limit(MAX_BODY_BYTES);
+        let response = connection.get(path, deadline).await?;
         state.connection = Some(connection);
-        answer.authorized()
+        response.check_authorized()
     }
 }
 
-fn parsed<T: DeserializeOwned>(answer: Answer) -> Result<T, Trouble> {
-    if answer.status != 200 {
-        return Err(answer.into_failure().into());
+fn parse_response<T: DeserializeOwned>(response: ApiServerResponse) -> Result<T, ProbeError> {
+    if response.status != 200 {
+        return Err(response.into_failure().into());
     }
-    serde_json::from_str(&answer.body).map_err(|error| ProbeFailure::Malformed(detail(&error.to_string())).into())
+    serde_json::from_str(&response.body)
+        .map_err(|error| ProbeFailure::Malformed(sanitize_detail(&error.to_string())).into())
 }

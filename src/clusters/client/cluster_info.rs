@@ -10,11 +10,11 @@ use rustls::SignatureScheme;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::sign::CertifiedKey;
 
-use super::Trouble;
-use super::kept::Access;
-use super::kubernetes::open_named;
+use super::ProbeError;
+use super::credential_cache::ClientAuth;
+use super::kubernetes::connect_to_host;
 
-const PATH: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
+const CLUSTER_INFO_PATH: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
 
 #[derive(Debug)]
 struct NoClientCertificate;
@@ -30,24 +30,25 @@ impl ResolvesClientCert for NoClientCertificate {
 }
 
 /// Returns the host and the port of the published endpoint; `None` if the cluster publishes none.
-pub(super) async fn endpoint(
+pub(super) async fn fetch_endpoint(
     apiserver: SocketAddr,
-    access: Access,
-    until: AwakeInstant,
-) -> Result<Option<(String, u16)>, Trouble> {
+    access: ClientAuth,
+    deadline: AwakeInstant,
+) -> Result<Option<(String, u16)>, ProbeError> {
     let mut tls = (*access.tls).clone();
     (tls.client_auth_cert_resolver, tls.resumption) = (Arc::new(NoClientCertificate), Resumption::disabled());
-    let mut connection = open_named(&apiserver.ip().to_string(), &[apiserver], Arc::new(tls).into(), until).await?;
-    let answer = connection.get(PATH, until).await?;
-    match answer.status {
-        200 => Ok(server(&answer.body)),
+    let mut connection =
+        connect_to_host(&apiserver.ip().to_string(), &[apiserver], Arc::new(tls).into(), deadline).await?;
+    let response = connection.get(CLUSTER_INFO_PATH, deadline).await?;
+    match response.status {
+        200 => Ok(parse_server(&response.body)),
         401 | 403 | 404 => Ok(None),
-        _ => Err(answer.into_failure().into()),
+        _ => Err(response.into_failure().into()),
     }
 }
 
-/// kubeadm generates the kubeconfig in the ConfigMap, with one cluster and one key a line.
-fn server(body: &str) -> Option<(String, u16)> {
+/// Parses the server URL. kubeadm generates the kubeconfig in the ConfigMap, with one cluster and one key per line.
+fn parse_server(body: &str) -> Option<(String, u16)> {
     let config_map: serde_json::Value = serde_json::from_str(body).ok()?;
     let mut lines = config_map["data"]["kubeconfig"].as_str()?.lines();
     let url: hyper::Uri = lines.find_map(|line| line.trim().strip_prefix("server: "))?.parse().ok()?;

@@ -1,5 +1,5 @@
-//! When a held TLS connection stops showing what a new client would get. TLS checks certificates only in the
-//! handshake, so an old connection keeps working after they have expired.
+//! Decides when a cached TLS connection no longer reflects what a new client would get. TLS checks certificates only in
+//! the handshake, so an old connection keeps working after they have expired.
 
 use std::time::{Duration, SystemTime};
 
@@ -17,14 +17,14 @@ pub(super) struct ConnectionAge {
 
 impl ConnectionAge {
     /// For a new connection to a server with this chain, in DER.
-    pub(super) fn new(chain: &[impl AsRef<[u8]>], held_for_max: Option<Duration>) -> ConnectionAge {
+    pub(super) fn new(chain: &[impl AsRef<[u8]>], max_age: Option<Duration>) -> ConnectionAge {
         ConnectionAge {
             expires: chain.iter().filter_map(|certificate| not_after(certificate.as_ref())).min(),
-            replace_at: held_for_max.map(|duration| AwakeInstant::now() + duration),
+            replace_at: max_age.map(|duration| AwakeInstant::now() + duration),
         }
     }
 
-    /// Whether the connection may still be used. It reads the clock by which rustls would judge a new handshake.
+    /// Returns whether the connection may still be used, by the clock that rustls would use for a new handshake.
     pub(super) fn is_current(self) -> bool {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(UnixTime::now().as_secs());
         self.expires.is_none_or(|expires| now <= expires) && self.replace_at.is_none_or(|at| AwakeInstant::now() < at)
@@ -35,12 +35,12 @@ impl ConnectionAge {
 pub(super) mod tests {
     use defib_engine::observation::{ProbeFailure, TlsFault};
 
-    use crate::client::Trouble;
+    use crate::client::ProbeError;
 
     /// Repeats a request until it fails because the server's certificate has expired.
-    pub(crate) async fn await_expiry(request: impl AsyncFn() -> Option<Trouble>) {
+    pub(crate) async fn await_expiry(request: impl AsyncFn() -> Option<ProbeError>) {
         for _ in 0..600 {
-            if let Some(Trouble::Failed(ProbeFailure::Tls { fault: TlsFault::Expired(_), .. })) = request().await {
+            if let Some(ProbeError::Failed(ProbeFailure::Tls { fault: TlsFault::Expired(_), .. })) = request().await {
                 return;
             }
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;

@@ -1,8 +1,8 @@
-//! A credential that the file of another program contains or names: a talosconfig, a kubeconfig.
+//! A credential that another tool's file contains or refers to: a talosconfig or a kubeconfig.
 //!
 //! defib reads the file when it first needs the credential, and again when the file changes. It does not use the
-//! endpoints in the file, because its own configuration has the addresses. It does report them, because people use the
-//! same file.
+//! endpoints in the file, because its own configuration has the addresses. It does report them, because operators use
+//! the same file.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -13,31 +13,26 @@ use defib_base::yaml::{YamlError, YamlErrors};
 use defib_config::{KubeconfigUser, KubernetesCredential, TalosCredential};
 use rustls::ClientConfig;
 
-use super::kept::{Access, Holds, Kept, Source};
-use super::tls::{Files, TlsError};
-use super::{Trouble, kubeconfig, talos};
+use super::credential_cache::{ClientAuth, CredentialCache, CredentialMetadata, CredentialSource};
+use super::tls::{PemCredentialLoader, TlsCredentialError};
+use super::{ProbeError, kubeconfig, talos};
 
 /// At most this many endpoints are reported.
-const ENDPOINTS_MAX: usize = 32;
+const MAX_ENDPOINTS: usize = 32;
 
 /// Why a file has no usable credential. The problem is always on defib's side.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialError {
     /// The file is missing, or may not be read.
     #[error("cannot read {}", .file.display())]
-    Read {
-        /// Which file.
-        file: PathBuf,
-        /// Why.
-        source: std::io::Error,
-    },
-    /// The file's content is wrong. The text has every problem and its place, without the lines themselves, which may
+    Read { file: PathBuf, source: std::io::Error },
+    /// The file's content is invalid. The text has every error and its position, without the source lines, which may
     /// contain a key.
     #[error("{0}")]
     Content(String),
     /// The file's content is not a usable credential.
     #[error(transparent)]
-    Tls(#[from] TlsError),
+    Tls(#[from] TlsCredentialError),
 }
 
 impl From<YamlErrors> for CredentialError {
@@ -49,48 +44,51 @@ impl From<YamlErrors> for CredentialError {
 }
 
 /// The content of one context of a file: the credential, and the endpoints that it names.
-pub(super) type Given = (Files, Vec<String>);
+pub(super) type ContextCredential = (PemCredentialLoader, Vec<String>);
 
 /// The credential in one context of one file.
-pub struct Credential {
+pub struct ConfigFileCredential {
     file: PathBuf,
     context: Option<String>,
-    read: fn(&Path, Option<&str>) -> Result<Given, CredentialError>,
-    made: Mutex<Option<Made>>,
+    load: fn(&Path, Option<&str>) -> Result<ContextCredential, CredentialError>,
+    cached: Mutex<Option<LoadedContext>>,
 }
 
-/// The result of a reading, and the stamp of the file at that time.
-type Made = (FileStamp, Arc<Files>, Vec<String>);
+/// A loaded credential, with the stamp of the file at that time.
+type LoadedContext = (FileStamp, Arc<PemCredentialLoader>, Vec<String>);
 
-impl fmt::Debug for Credential {
+impl fmt::Debug for ConfigFileCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the key.
+        // Never print the key.
         f.debug_tuple("Credential").field(&self.file).field(&self.context).finish()
     }
 }
 
-impl Credential {
+impl ConfigFileCredential {
     /// The credential in a talosconfig. Nothing is opened yet.
     #[must_use]
-    pub fn new(talos: &TalosCredential) -> Credential {
+    pub fn new(talos: &TalosCredential) -> ConfigFileCredential {
         let (file, context) = (talos.talosconfig.clone(), talos.context.clone());
-        Credential { file, context, read: talos::credential, made: Mutex::default() }
+        ConfigFileCredential { file, context, load: talos::load_credential, cached: Mutex::default() }
     }
 
     /// The credential of a kubeconfig's user. Nothing is opened yet.
     #[must_use]
-    pub fn of_kubeconfig(user: &KubeconfigUser) -> Credential {
+    pub fn from_kubeconfig(user: &KubeconfigUser) -> ConfigFileCredential {
         let (file, context) = (user.kubeconfig.clone(), user.context.clone());
-        Credential { file, context, read: kubeconfig::credential, made: Mutex::default() }
+        ConfigFileCredential { file, context, load: kubeconfig::load_credential, cached: Mutex::default() }
     }
 
-    /// The same, with the kubeconfig's server as its endpoint.
+    /// Like [`Self::from_kubeconfig`], with the kubeconfig's server as the endpoint.
     #[must_use]
-    pub fn with_server(user: &KubeconfigUser) -> Credential {
-        Credential { read: kubeconfig::with_server, ..Credential::of_kubeconfig(user) }
+    pub fn with_server(user: &KubeconfigUser) -> ConfigFileCredential {
+        ConfigFileCredential {
+            load: kubeconfig::load_credential_with_server,
+            ..ConfigFileCredential::from_kubeconfig(user)
+        }
     }
 
-    /// The configuration for one connection; see [`Files::client_config`].
+    /// The configuration for one connection; see [`PemCredentialLoader::client_config`].
     ///
     /// # Errors
     /// [`CredentialError`], at every call until the file is corrected.
@@ -98,51 +96,51 @@ impl Credential {
         Ok(self.files()?.client_config()?)
     }
 
-    /// All current problems of the credential. Empty if it can be used.
+    /// Returns all current errors of the credential; empty if it is usable.
     #[must_use]
-    pub fn faults(&self) -> Vec<CredentialError> {
+    pub fn errors(&self) -> Vec<CredentialError> {
         match self.files() {
-            Ok(files) => files.faults().into_iter().map(CredentialError::Tls).collect(),
-            Err(fault) => vec![fault],
+            Ok(files) => files.validate().into_iter().map(CredentialError::Tls).collect(),
+            Err(error) => vec![error],
         }
     }
 
-    fn files(&self) -> Result<Arc<Files>, CredentialError> {
+    fn files(&self) -> Result<Arc<PemCredentialLoader>, CredentialError> {
         let stamp =
             file::file_stamp(&self.file).map_err(|source| CredentialError::Read { file: self.file.clone(), source })?;
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((seen, files, _)) = made.as_ref()
-            && *seen == stamp
+        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((cached_stamp, files, _)) = cached.as_ref()
+            && *cached_stamp == stamp
         {
             return Ok(Arc::clone(files));
         }
-        let (files, endpoints) = (self.read)(&self.file, self.context.as_deref())?;
+        let (files, endpoints) = (self.load)(&self.file, self.context.as_deref())?;
         let files = Arc::new(files);
-        *made = Some((stamp, Arc::clone(&files), endpoints));
+        *cached = Some((stamp, Arc::clone(&files), endpoints));
         Ok(files)
     }
 }
 
-/// The credential for API servers, kept in memory.
+/// Returns the in-memory credential cache for API servers.
 #[must_use]
-pub fn for_kubernetes(access: &KubernetesCredential) -> Kept {
+pub fn for_kubernetes(access: &KubernetesCredential) -> CredentialCache {
     match access {
-        KubernetesCredential::Pem(credential) => Kept::new(Files::new(credential)),
-        KubernetesCredential::Kubeconfig(user) => Kept::new(Credential::of_kubeconfig(user)),
+        KubernetesCredential::Pem(credential) => CredentialCache::new(PemCredentialLoader::new(credential)),
+        KubernetesCredential::Kubeconfig(user) => CredentialCache::new(ConfigFileCredential::from_kubeconfig(user)),
     }
 }
 
-impl Source for Credential {
-    fn read(&self) -> Result<Access, Trouble> {
-        self.client_config().map(Access::from).map_err(Trouble::own_side)
+impl CredentialSource for ConfigFileCredential {
+    fn read(&self) -> Result<ClientAuth, ProbeError> {
+        self.client_config().map(ClientAuth::from).map_err(ProbeError::local)
     }
 
-    fn holds(&self) -> Holds {
-        let made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        let holds = |(_, files, endpoints): &Made| {
-            let endpoints = endpoints.iter().take(ENDPOINTS_MAX).cloned().collect();
-            Holds { endpoints, ..files.holds() }
+    fn metadata(&self) -> CredentialMetadata {
+        let cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let summarize = |(_, files, endpoints): &LoadedContext| {
+            let endpoints = endpoints.iter().take(MAX_ENDPOINTS).cloned().collect();
+            CredentialMetadata { endpoints, ..files.metadata() }
         };
-        made.as_ref().map(holds).unwrap_or_default()
+        cached.as_ref().map(summarize).unwrap_or_default()
     }
 }

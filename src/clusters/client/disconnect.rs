@@ -1,27 +1,27 @@
-//! Reports at once that a held connection ended by itself.
+//! Reports immediately when a cached connection ends unexpectedly.
 //!
-//! When a process dies, its kernel closes the connections of the process. That end is the first sign of a failure,
-//! seconds before the next probe. It is no proof: servers also close idle or old connections. So it only says that a
-//! probe is worth while now. It is reported at most once a connection, and never if defib closed the connection itself.
+//! When a process dies, the kernel closes its connections. That is the first sign of a failure, seconds before the next
+//! probe. It is not proof: servers also close idle or old connections. So it only means that a probe is worthwhile now.
+//! It is reported at most once per connection, and never if defib closed the connection itself.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// The function to call when a held connection ended by itself. It must not block.
+/// The callback for when a cached connection ends unexpectedly. It must not block.
 #[derive(Clone, Default)]
 pub struct OnDisconnect(Option<Arc<dyn Fn() + Send + Sync>>);
 
 impl OnDisconnect {
-    /// Calls `report` at every such end.
+    /// Calls `report` at every unexpected disconnect.
     #[must_use]
     pub fn new(report: impl Fn() + Send + Sync + 'static) -> OnDisconnect {
         OnDisconnect(Some(Arc::new(report)))
     }
 
-    /// A line for one more connection.
-    pub(crate) fn line(&self) -> Line {
-        Line { on_disconnect: self.clone(), over: Arc::default(), refusal: Arc::default() }
+    /// Creates the notifier for a new connection.
+    pub(crate) fn notifier(&self) -> DisconnectNotifier {
+        DisconnectNotifier { on_disconnect: self.clone(), closed: Arc::default(), rejection: Arc::default() }
     }
 }
 
@@ -31,43 +31,43 @@ impl fmt::Debug for OnDisconnect {
     }
 }
 
-/// The link between one connection and the function. Clones belong to the same connection.
+/// Links one connection to the callback. Clones belong to the same connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Line {
+pub(crate) struct DisconnectNotifier {
     on_disconnect: OnDisconnect,
     /// The connection has ended, or its end no longer matters.
-    over: Arc<AtomicBool>,
-    refusal: Arc<OnceLock<&'static str>>,
+    closed: Arc<AtomicBool>,
+    rejection: Arc<OnceLock<&'static str>>,
 }
 
-impl Line {
-    /// The server or the network ended the connection.
-    pub(crate) fn ended(&self) {
-        if !self.over.swap(true, Ordering::Relaxed)
+impl DisconnectNotifier {
+    /// Reports that the server or the network ended the connection.
+    pub(crate) fn notify_disconnect(&self) {
+        if !self.closed.swap(true, Ordering::Relaxed)
             && let Some(report) = &self.on_disconnect.0
         {
             report();
         }
     }
 
-    /// The server refused our certificate with this text. It does so after the handshake, and a request that comes a
-    /// moment later only sees a closed connection.
-    pub(crate) fn refused(&self, words: &'static str) {
-        let _ = self.refusal.set(words);
+    /// Records that the server rejected the client certificate. The rejection arrives after the handshake, and a
+    /// request sent slightly later only sees a closed connection.
+    pub(crate) fn set_rejection(&self, reason: &'static str) {
+        let _ = self.rejection.set(reason);
     }
 
-    /// See [`Line::refused`].
-    pub(crate) fn refusal(&self) -> Option<&'static str> {
-        self.refusal.get().copied()
+    /// See [`DisconnectNotifier::set_rejection`].
+    pub(crate) fn rejection(&self) -> Option<&'static str> {
+        self.rejection.get().copied()
     }
 
-    /// The connection has ended, or defib no longer asks over it.
-    pub(crate) fn is_over(&self) -> bool {
-        self.over.load(Ordering::Relaxed)
+    /// Returns whether the connection has ended or is no longer used.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Relaxed)
     }
 
-    /// defib ends the connection itself, or the server announced the end: nothing is reported.
-    pub(crate) fn let_go(&self) {
-        self.over.store(true, Ordering::Relaxed);
+    /// Suppresses the report, because defib closes the connection itself or the server announced the close.
+    pub(crate) fn suppress(&self) {
+        self.closed.store(true, Ordering::Relaxed);
     }
 }

@@ -18,18 +18,18 @@ use defib_engine::observation::{ProbePath, UnknownCause};
 use defib_engine::settings::VipProvider;
 use tokio::task::JoinSet;
 
-use super::kept::Kept;
-use super::kubernetes::{Connection, open_named};
-use super::named::{CachedName, dial_first};
-use super::{Trouble, cluster_info};
+use super::credential_cache::CredentialCache;
+use super::dns::{DnsCache, dial_first};
+use super::kubernetes::{ApiServerConnection, connect_to_host};
+use super::{ProbeError, cluster_info};
 
 /// At most this many further connections test for a load balancer. Other clients' connections come in between, so the
 /// first one may lead to the same API server.
-const TEST_CONNECTIONS_MAX: usize = 2;
-/// The time for looking up the port that clients use.
-const PORT_LOOKUP_WITHIN: Duration = Duration::from_secs(1);
+const MAX_TEST_CONNECTIONS: usize = 2;
+/// The timeout for looking up the port that clients use.
+const PORT_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// If no API server answered that request, it is repeated after this time.
-const PORT_LOOKUP_EVERY: Duration = Duration::from_secs(60);
+const PORT_LOOKUP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The control plane endpoint of one cluster.
 #[derive(Debug)]
@@ -37,8 +37,8 @@ pub struct ControlPlaneEndpoint {
     vip: VipConfig,
     apiserver_port: u16,
     nodes: Vec<IpAddr>,
-    credential: Option<Arc<Kept>>,
-    name: CachedName,
+    credential: Option<Arc<CredentialCache>>,
+    name: DnsCache,
     state: Mutex<EndpointState>,
 }
 
@@ -48,7 +48,7 @@ struct EndpointState {
     port: u16,
     /// When to look that port up; `None`: never.
     port_lookup_at: Option<AwakeInstant>,
-    /// The DNS name's newest addresses are several, or a node's.
+    /// The DNS name last resolved to several addresses, or to a node's.
     has_balancing_name: bool,
     /// Two connections at the same time have led to different API servers.
     has_several_backends: bool,
@@ -59,7 +59,7 @@ struct EndpointState {
 impl ControlPlaneEndpoint {
     /// Returns `None` if the cluster has no endpoint. Opens no file and dials no server.
     #[must_use]
-    pub fn new(cluster: &ClusterConfig, credential: Option<Arc<Kept>>) -> Option<ControlPlaneEndpoint> {
+    pub fn new(cluster: &ClusterConfig, credential: Option<Arc<CredentialCache>>) -> Option<ControlPlaneEndpoint> {
         let vip = cluster.vip.clone()?;
         // Talos refuses anonymous requests, and has no such ConfigMap.
         let looks_up_port = vip.has_default_port && cluster.talos.is_none();
@@ -75,7 +75,7 @@ impl ControlPlaneEndpoint {
             apiserver_port: cluster.ports.apiserver,
             nodes: cluster.nodes.iter().map(|node| node.address).collect(),
             credential,
-            name: CachedName::default(),
+            name: DnsCache::default(),
             state: Mutex::new(state),
         })
     }
@@ -99,24 +99,24 @@ impl ControlPlaneEndpoint {
     /// Opens a new connection.
     ///
     /// # Errors
-    /// [`Trouble`]. Without a credential, a port that accepts the connection gives [`UnknownCause::NoCredential`].
-    pub async fn open(&self, until: AwakeInstant) -> Result<Connection, Trouble> {
-        let addresses = self.addresses(until).await?;
+    /// [`ProbeError`]. Without a credential, a port that accepts the connection gives [`UnknownCause::NoCredential`].
+    pub async fn open(&self, deadline: AwakeInstant) -> Result<ApiServerConnection, ProbeError> {
+        let addresses = self.addresses(deadline).await?;
         let Some(credential) = &self.credential else {
-            dial_first(&addresses, until).await?;
-            return Err(Trouble::Unknown(UnknownCause::NoCredential));
+            dial_first(&addresses, deadline).await?;
+            return Err(ProbeError::Unknown(UnknownCause::NoCredential));
         };
-        open_named(&self.vip.host(), &addresses, credential.access(until).await?, until).await
+        connect_to_host(&self.vip.host(), &addresses, credential.client_auth(deadline).await?, deadline).await
     }
 
-    async fn addresses(&self, until: AwakeInstant) -> Result<Vec<SocketAddr>, Trouble> {
+    async fn addresses(&self, deadline: AwakeInstant) -> Result<Vec<SocketAddr>, ProbeError> {
         let mut addresses = match &self.vip.address {
             VipAddress::Socket(address) => vec![*address],
             VipAddress::Name(name, _) => {
-                let addresses = self.name.addresses(name, until).await?;
+                let addresses = self.name.resolve(name, deadline).await?;
                 let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
-                let names_node = addresses.iter().any(|address| self.nodes.contains(&address.ip()));
-                self.state().has_balancing_name = names_node || ipv4 > 1 || addresses.len() - ipv4 > 1;
+                let resolves_to_node = addresses.iter().any(|address| self.nodes.contains(&address.ip()));
+                self.state().has_balancing_name = resolves_to_node || ipv4 > 1 || addresses.len() - ipv4 > 1;
                 addresses
             }
         };
@@ -127,23 +127,28 @@ impl ControlPlaneEndpoint {
 
     /// Resolves the name. If the configuration names no port, also asks the API servers which port their clients use:
     /// with HAProxy on the nodes, port 6443 of the VIP would bypass it.
-    pub async fn prepare(&self, until: AwakeInstant) {
-        let (now, addresses) = (AwakeInstant::now(), self.addresses(until).await);
+    pub async fn prepare(&self, deadline: AwakeInstant) {
+        let (now, addresses) = (AwakeInstant::now(), self.addresses(deadline).await);
         let is_due = self.state().port_lookup_at.is_some_and(|at| at <= now);
         let (true, Some(credential), Ok(addresses)) = (is_due, &self.credential, addresses) else { return };
-        self.state().port_lookup_at = Some(now + PORT_LOOKUP_EVERY);
-        let until = until.min(now + PORT_LOOKUP_WITHIN);
-        let Ok(access) = credential.access(until).await else { return };
+        self.state().port_lookup_at = Some(now + PORT_LOOKUP_INTERVAL);
+        let deadline = deadline.min(now + PORT_LOOKUP_TIMEOUT);
+        let Ok(access) = credential.client_auth(deadline).await else { return };
         let mut requests = JoinSet::new();
         for node in &self.nodes {
-            requests.spawn(cluster_info::endpoint(SocketAddr::new(*node, self.apiserver_port), access.clone(), until));
+            requests.spawn(cluster_info::fetch_endpoint(
+                SocketAddr::new(*node, self.apiserver_port),
+                access.clone(),
+                deadline,
+            ));
         }
         while let Some(result) = requests.join_next().await {
             let Ok(Ok(published)) = result else { continue };
             if let Some((host, port)) = published {
-                let resolved = timeout_at(until, super::named::addresses(&host, port)).await;
-                let is_ours = |other: &SocketAddr| addresses.iter().any(|own| own.ip() == other.ip());
-                if resolved.is_ok_and(|resolved| resolved.is_ok_and(|all| all.iter().any(is_ours))) {
+                let resolved = timeout_at(deadline, super::dns::resolve_host(&host, port)).await;
+                let is_endpoint =
+                    |candidate: &SocketAddr| addresses.iter().any(|address| address.ip() == candidate.ip());
+                if resolved.is_ok_and(|resolved| resolved.is_ok_and(|candidates| candidates.iter().any(is_endpoint))) {
                     self.state().port = port;
                 }
             }
@@ -154,15 +159,15 @@ impl ControlPlaneEndpoint {
 
     /// Whether a second connection leads to another API server than `connection`. Connects only at the first probe,
     /// and if another API server answers than before.
-    pub async fn leads_elsewhere(&self, connection: &Connection, until: AwakeInstant) -> bool {
+    pub async fn reaches_other_backend(&self, connection: &ApiServerConnection, deadline: AwakeInstant) -> bool {
         let sha256 = &connection.certificate.sha256;
         let has_changed = std::mem::replace(&mut self.state().certificate_sha256, sha256.clone()) != *sha256;
         if !has_changed || self.vip.provider.is_some() || self.path() != ProbePath::Vip {
             return false;
         }
-        for _ in 0..TEST_CONNECTIONS_MAX {
-            match self.open(until).await {
-                Ok(other) if other.certificate.sha256 == *sha256 => {}
+        for _ in 0..MAX_TEST_CONNECTIONS {
+            match self.open(deadline).await {
+                Ok(second) if second.certificate.sha256 == *sha256 => {}
                 result => return result.is_ok(),
             }
         }

@@ -1,8 +1,8 @@
-//! One HTTP/1.1 request over a connection that is made for it, on any stream that the caller opened.
+//! Sends one HTTP/1.1 request over a dedicated connection, on any stream that the caller opened.
 //!
-//! This is for callers that ask seldom: a held connection would save little, and defib would have to watch it. The
-//! connection runs beside the exchange and always ends with it. The size of the answer's head has a limit. Not here:
-//! the deadline and the limit on the body, which are the caller's.
+//! For callers that send requests rarely: a cached connection would save little, and defib would have to monitor it.
+//! The connection is driven alongside the request and always ends with it. The size of the response head is limited.
+//! The caller must enforce the deadline and the body limit.
 
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -11,33 +11,33 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::Trouble;
-use super::kubernetes::{HEAD_BYTES_MAX, of_hyper};
+use super::ProbeError;
+use super::kubernetes::{HEAD_BYTES_MAX, classify_hyper_error};
 
-/// Sends `request`, and returns what `read` makes of the answer.
+/// Sends `request`, and returns the result of `read_response` on the response.
 ///
 /// # Errors
-/// The error of `read`; or [`Trouble`], converted to that error, if no answer begins.
-pub async fn exchange<S, T, E, Read>(
+/// The error of `read_response`, or a converted [`ProbeError`] if no response begins.
+pub async fn request_once<S, T, E, Read>(
     stream: S,
     request: Request<Full<Bytes>>,
-    read: impl FnOnce(Response<Incoming>) -> Read,
+    read_response: impl FnOnce(Response<Incoming>) -> Read,
 ) -> Result<T, E>
 where
     S: AsyncRead + AsyncWrite + Unpin,
-    E: From<Trouble>,
+    E: From<ProbeError>,
     Read: Future<Output = Result<T, E>>,
 {
-    let failed = |error: hyper::Error| E::from(of_hyper(&error));
+    let to_error = |error: hyper::Error| E::from(classify_hyper_error(&error));
     let opened = Builder::new().max_buf_size(HEAD_BYTES_MAX).handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = opened.map_err(failed)?;
-    let answer = async { read(sender.send_request(request).await.map_err(failed)?).await };
+    let (mut sender, connection) = opened.map_err(to_error)?;
+    let response = async { read_response(sender.send_request(request).await.map_err(to_error)?).await };
     tokio::pin!(connection);
-    tokio::pin!(answer);
+    tokio::pin!(response);
     tokio::select! {
         biased;
-        answer = &mut answer => answer,
-        // The connection ended first: the answer has already arrived, or never will.
-        _ = &mut connection => answer.await,
+        response = &mut response => response,
+        // The connection ended first: the response has already arrived, or never will.
+        _ = &mut connection => response.await,
     }
 }

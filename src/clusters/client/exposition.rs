@@ -1,8 +1,8 @@
-//! Reads etcd's metrics: `GET /metrics`, HTTP/1.1, over TLS with etcd's credential or without TLS.
+//! Scrapes etcd's metrics: `GET /metrics` over HTTP/1.1, either over TLS with the etcd credential or in plain text.
 //!
-//! The body goes through the scanner as it arrives and is never stored. Each scrape has a connection of its own
-//! (`exchange`). One deadline covers everything, and an answer has at most [`BODY_BYTES_MAX`]. Not here: what a sample
-//! means (`observe::poll`).
+//! The body is streamed through the scanner and never stored. Each scrape uses its own connection (`exchange`). One
+//! deadline covers the whole scrape, and a response is limited to [`BODY_BYTES_MAX`]. `observe::poll` interprets the
+//! samples.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,97 +18,102 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 
-use super::exchange::exchange;
+use super::credential_cache::CredentialCache;
+use super::exchange::request_once;
 use super::failure::dial;
-use super::kept::Kept;
-use super::kubernetes::of_hyper;
-use super::{DETAIL_CHARS, Trouble, detail, turn};
+use super::kubernetes::classify_hyper_error;
+use super::{MAX_DETAIL_CHARS, ProbeError, handshake_queue, sanitize_detail};
 
-/// The limit of an answer; an idle etcd's has some 150 KiB.
+/// Maximum size of a response body. An idle etcd returns about 150 KiB.
 pub const BODY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The metrics endpoint of one member.
+/// Client for the metrics endpoint of one etcd member.
 #[derive(Debug)]
-pub struct Exposition {
+pub struct MetricsClient {
     address: SocketAddr,
-    credential: Option<Arc<Kept>>,
+    credential: Option<Arc<CredentialCache>>,
 }
 
-impl Exposition {
-    /// Nothing is dialled yet. Without a credential defib uses no TLS.
+impl MetricsClient {
+    /// Creates a client without connecting. Uses plain HTTP if `credential` is `None`.
     #[must_use]
-    pub fn new(address: SocketAddr, credential: Option<Arc<Kept>>) -> Exposition {
-        Exposition { address, credential }
+    pub fn new(address: SocketAddr, credential: Option<Arc<CredentialCache>>) -> MetricsClient {
+        MetricsClient { address, credential }
     }
 
-    /// Passes every sample with one of these names to `found`, in the order in which they arrive.
+    /// Calls `on_sample` for every sample with one of these names, in order of arrival.
     ///
     /// # Errors
-    /// [`Trouble`], also in the middle of an answer: then the caller must forget the samples so far. Every status but
-    /// 200 is a failure; 401 and 403 are [`UnknownCause::Unauthorized`].
+    /// [`ProbeError`], possibly in the middle of a response: the caller must then discard the samples received so far.
+    /// Every status except 200 is a failure; 401 and 403 are [`UnknownCause::Unauthorized`].
     pub async fn scrape(
         &self,
         names: &[&str],
-        until: AwakeInstant,
-        found: impl FnMut(PrometheusSample<'_>),
-    ) -> Result<(), Trouble> {
+        deadline: AwakeInstant,
+        on_sample: impl FnMut(PrometheusSample<'_>),
+    ) -> Result<(), ProbeError> {
         let Some(credential) = &self.credential else {
-            let stream = dial(self.address, until).await?;
-            return self.ask(stream, names, until, found).await;
+            let stream = dial(self.address, deadline).await?;
+            return self.request_metrics(stream, names, deadline, on_sample).await;
         };
-        let config = credential.client_config(until).await?;
-        let stream = dial(self.address, until).await?;
-        let shake = TlsConnector::from(config).connect(ServerName::from(self.address.ip()), stream);
-        let stream = turn::taken(until, shake, || ()).await?;
-        self.ask(stream, names, until, found).await
+        let config = credential.client_config(deadline).await?;
+        let stream = dial(self.address, deadline).await?;
+        let handshake = TlsConnector::from(config).connect(ServerName::from(self.address.ip()), stream);
+        let stream = handshake_queue::run_handshake(deadline, handshake, || ()).await?;
+        self.request_metrics(stream, names, deadline, on_sample).await
     }
 
-    async fn ask(
+    async fn request_metrics(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         names: &[&str],
-        until: AwakeInstant,
-        found: impl FnMut(PrometheusSample<'_>),
-    ) -> Result<(), Trouble> {
+        deadline: AwakeInstant,
+        on_sample: impl FnMut(PrometheusSample<'_>),
+    ) -> Result<(), ProbeError> {
         let request = hyper::Request::get("/metrics")
             .header(HOST, self.address.to_string())
             .header(USER_AGENT, concat!("defib/", env!("CARGO_PKG_VERSION")))
             .header(ACCEPT, "text/plain;version=0.0.4")
             .body(Full::<Bytes>::default())
-            .map_err(Trouble::own_side)?;
-        let exchanged = timeout_at(until, exchange(stream, request, |response| scan(response, names, found))).await;
-        let (status, said) = exchanged.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))?;
+            .map_err(ProbeError::local)?;
+        let result =
+            timeout_at(deadline, request_once(stream, request, |response| scan_response(response, names, on_sample)))
+                .await;
+        let (status, error_body) = result.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))?;
         match status {
             200 => Ok(()),
-            401 | 403 => Err(Trouble::Unknown(UnknownCause::Unauthorized(format!("status {status}")))),
-            code => Err(ProbeFailure::Status { code, detail: detail(&String::from_utf8_lossy(&said)) }.into()),
+            401 | 403 => Err(ProbeError::Unknown(UnknownCause::Unauthorized(format!("status {status}")))),
+            code => {
+                Err(ProbeFailure::Status { code, detail: sanitize_detail(&String::from_utf8_lossy(&error_body)) }
+                    .into())
+            }
         }
     }
 }
 
 /// Returns the status, and the beginning of the body if the status is not 200.
-async fn scan(
+async fn scan_response(
     response: Response<Incoming>,
     names: &[&str],
-    mut found: impl FnMut(PrometheusSample<'_>),
-) -> Result<(u16, Vec<u8>), Trouble> {
+    mut on_sample: impl FnMut(PrometheusSample<'_>),
+) -> Result<(u16, Vec<u8>), ProbeError> {
     let status = response.status().as_u16();
     let mut body = response.into_body();
     let mut scanner = MetricsScanner::new(names);
-    let (mut bytes, mut said) = (0, Vec::new());
+    let (mut total_bytes, mut error_body) = (0, Vec::new());
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| of_hyper(&error))?;
+        let frame = frame.map_err(|error| classify_hyper_error(&error))?;
         let Some(chunk) = frame.data_ref() else { continue };
-        bytes += chunk.len();
-        if bytes > BODY_BYTES_MAX {
-            return Err(Trouble::Failed(ProbeFailure::TooLarge));
+        total_bytes += chunk.len();
+        if total_bytes > BODY_BYTES_MAX {
+            return Err(ProbeError::Failed(ProbeFailure::TooLarge));
         }
         if status == 200 {
-            scanner.feed(chunk, &mut found);
-        } else if said.len() < DETAIL_CHARS {
-            said.extend_from_slice(&chunk[..chunk.len().min(DETAIL_CHARS)]);
+            scanner.feed(chunk, &mut on_sample);
+        } else if error_body.len() < MAX_DETAIL_CHARS {
+            error_body.extend_from_slice(&chunk[..chunk.len().min(MAX_DETAIL_CHARS)]);
         }
     }
-    scanner.finish(&mut found);
-    Ok((status, said))
+    scanner.finish(&mut on_sample);
+    Ok((status, error_body))
 }

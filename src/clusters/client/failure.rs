@@ -1,8 +1,8 @@
-//! Turns errors of the operating system into typed failures.
+//! Classifies operating system errors as probe failures.
 //!
-//! Every client dials through [`dial`] and converts its input and output errors through [`of_io`], so that the same
-//! cause has the same name over every protocol. Not here: errors of rustls (`tls`), and errors of HTTP or gRPC (their
-//! clients).
+//! Every client connects through [`dial`] and converts its I/O errors through [`classify_io_error`], so that the same
+//! cause is reported the same way for every protocol. rustls errors are classified in `tls`, HTTP and gRPC errors in
+//! their clients.
 
 use std::io::{Error, ErrorKind};
 use std::net::SocketAddr;
@@ -11,13 +11,13 @@ use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage, UnknownCause};
 use tokio::net::TcpStream;
 
-use super::{CONNECT_WITHIN, Trouble, detail, tls};
+use super::{CONNECT_TIMEOUT, ProbeError, sanitize_detail, tls};
 
-/// What an input or output error in this stage says about the server.
+/// Classifies an I/O error in `stage` as a failure of the server.
 #[must_use]
-pub fn of_io(error: &Error, stage: TimeoutStage) -> ProbeFailure {
-    if let Some(error) = tls::behind(error) {
-        return tls::classify(error);
+pub fn classify_io_error(error: &Error, stage: TimeoutStage) -> ProbeFailure {
+    if let Some(error) = tls::as_rustls_error(error) {
+        return tls::classify_tls_error(error);
     }
     match error.kind() {
         ErrorKind::ConnectionRefused => ProbeFailure::Refused,
@@ -32,33 +32,33 @@ pub fn of_io(error: &Error, stage: TimeoutStage) -> ProbeFailure {
         }
         // The kernel's own timeout for a peer that does not answer.
         ErrorKind::TimedOut => ProbeFailure::Timeout(stage),
-        ErrorKind::InvalidData => ProbeFailure::Malformed(detail(&error.to_string())),
-        _ => ProbeFailure::Protocol(detail(&error.to_string())),
+        ErrorKind::InvalidData => ProbeFailure::Malformed(sanitize_detail(&error.to_string())),
+        _ => ProbeFailure::Protocol(sanitize_detail(&error.to_string())),
     }
 }
 
-/// The same for errors that may lie on defib's side (no file descriptor, no port, no permission), or may be the
-/// server's refusal of defib's certificate.
-pub fn trouble_of_io(error: &Error, stage: TimeoutStage) -> Trouble {
-    if let Some(words) = tls::behind(error).and_then(tls::refuses_us) {
-        return Trouble::Unknown(UnknownCause::Unauthorized(words.to_owned()));
+/// Like [`classify_io_error`], but also recognizes local errors (no file descriptor, no port, no permission) and the
+/// server's rejection of defib's certificate.
+pub fn probe_error_from_io(error: &Error, stage: TimeoutStage) -> ProbeError {
+    if let Some(reason) = tls::as_rustls_error(error).and_then(tls::client_rejection) {
+        return ProbeError::Unknown(UnknownCause::Unauthorized(reason.to_owned()));
     }
     // Linux: EPERM, EMFILE, ENFILE, ENOMEM, ENOBUFS, EACCES, EADDRINUSE, EADDRNOTAVAIL come before any packet leaves.
     match error.raw_os_error() {
-        Some(1 | 12 | 13 | 23 | 24 | 98 | 99 | 105) => Trouble::own_side(error),
-        _ => Trouble::Failed(of_io(error, stage)),
+        Some(1 | 12 | 13 | 23 | 24 | 98 | 99 | 105) => ProbeError::local(error),
+        _ => ProbeError::Failed(classify_io_error(error, stage)),
     }
 }
 
-/// Connects within [`CONNECT_WITHIN`], and not after `until`. Small writes are sent at once.
+/// Connects within [`CONNECT_TIMEOUT`] and before `deadline`, and sets `TCP_NODELAY`.
 ///
 /// # Errors
-/// A failure of the stage [`TimeoutStage::Connect`], or a problem on defib's side.
-pub(crate) async fn dial(address: SocketAddr, until: AwakeInstant) -> Result<TcpStream, Trouble> {
-    let until = until.min(AwakeInstant::now() + CONNECT_WITHIN);
+/// A failure in [`TimeoutStage::Connect`], or a local error.
+pub(crate) async fn dial(address: SocketAddr, deadline: AwakeInstant) -> Result<TcpStream, ProbeError> {
+    let until = deadline.min(AwakeInstant::now() + CONNECT_TIMEOUT);
     match timeout_at(until, TcpStream::connect(address)).await {
         Err(_) => Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()),
-        Ok(Err(error)) => Err(trouble_of_io(&error, TimeoutStage::Connect)),
+        Ok(Err(error)) => Err(probe_error_from_io(&error, TimeoutStage::Connect)),
         Ok(Ok(stream)) => {
             // Without this option a request may wait for an acknowledgement. If it cannot be set, that only costs time.
             if let Err(error) = stream.set_nodelay(true) {
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_what_the_kernel_says() {
+    fn classifies_kernel_errors() {
         let cases = [
             (ErrorKind::ConnectionRefused, ProbeFailure::Refused),
             (ErrorKind::ConnectionReset, ProbeFailure::Reset),
@@ -85,13 +85,13 @@ mod tests {
             (ErrorKind::TimedOut, ProbeFailure::Timeout(TimeoutStage::Handshake)),
         ];
         for (kind, expected) in cases {
-            assert_eq!(of_io(&Error::from(kind), TimeoutStage::Handshake), expected, "{kind:?}");
+            assert_eq!(classify_io_error(&Error::from(kind), TimeoutStage::Handshake), expected, "{kind:?}");
         }
     }
 
     #[test]
-    fn our_own_lack_of_descriptors_says_nothing_of_the_other_side() {
+    fn local_descriptor_exhaustion_is_not_a_server_failure() {
         let error = Error::from_raw_os_error(24);
-        assert!(matches!(trouble_of_io(&error, TimeoutStage::Connect), Trouble::Unknown(_)));
+        assert!(matches!(probe_error_from_io(&error, TimeoutStage::Connect), ProbeError::Unknown(_)));
     }
 }

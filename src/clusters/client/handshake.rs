@@ -1,8 +1,8 @@
-//! The certificates that a server shows to every client. This needs no credential: defib shows no certificate and sends
-//! no request.
+//! Fetches the certificate chain that a server presents. Needs no credential: defib presents no client certificate and
+//! sends no request.
 //!
-//! Trust does not matter here, because this module looks for certificates that expired or come from an unknown CA. A
-//! server that demands a client certificate shows its own before it ends the handshake.
+//! The chain is not verified, because the purpose is to find certificates that are expired or signed by an unknown CA.
+//! A server that requires a client certificate presents its own before it aborts the handshake.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,33 +13,37 @@ use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
 use super::failure::dial;
-use super::tls::{anonymous, judged};
-use super::{Trouble, turn};
+use super::tls::{anonymous_client_config, custom_verifier};
+use super::{ProbeError, handshake_queue};
 
-/// At most this many certificates of a chain are kept: a leaf and its intermediates.
-const CHAIN_MAX: usize = 8;
+/// Maximum number of certificates kept from a chain (the leaf and its intermediates).
+const CHAIN_LEN_MAX: usize = 8;
 
-/// The certificate chain of the server at `address`, in DER, its own certificate first; at least one.
+/// Returns the DER certificate chain of the server at `address`, leaf first. The chain is never empty.
 ///
 /// # Errors
-/// [`Trouble`], if the server shows no certificate.
-pub(crate) async fn shown_at(address: SocketAddr, until: AwakeInstant) -> Result<Vec<Vec<u8>>, Trouble> {
-    let noted = Arc::new(Mutex::new(Vec::new()));
-    let notes = Arc::clone(&noted);
-    // Accepts every certificate, and keeps it.
-    let verifier = judged::by(move |leaf, intermediates, _, _| {
-        let chain = std::iter::once(leaf).chain(intermediates).take(CHAIN_MAX).map(|one| one.to_vec());
-        *notes.lock().unwrap_or_else(PoisonError::into_inner) = chain.collect();
+/// [`ProbeError`] if the server presents no certificate.
+pub(crate) async fn fetch_certificate_chain(
+    address: SocketAddr,
+    deadline: AwakeInstant,
+) -> Result<Vec<Vec<u8>>, ProbeError> {
+    let captured = Arc::new(Mutex::new(Vec::new()));
+    let capture_slot = Arc::clone(&captured);
+    // Accepts and records every certificate.
+    let verifier = custom_verifier::from_fn(move |leaf, intermediates, _, _| {
+        let chain =
+            std::iter::once(leaf).chain(intermediates).take(CHAIN_LEN_MAX).map(|certificate| certificate.to_vec());
+        *capture_slot.lock().unwrap_or_else(PoisonError::into_inner) = chain.collect();
         Ok(())
     });
-    let config = anonymous(verifier).map_err(Trouble::own_side)?;
-    let stream = dial(address, until).await?;
-    let shake = TlsConnector::from(config).connect(ServerName::from(address.ip()), stream);
-    let shaken = turn::taken(until, shake, || ()).await;
-    let chain = std::mem::take(&mut *noted.lock().unwrap_or_else(PoisonError::into_inner));
-    match shaken {
+    let config = anonymous_client_config(verifier).map_err(ProbeError::local)?;
+    let stream = dial(address, deadline).await?;
+    let handshake = TlsConnector::from(config).connect(ServerName::from(address.ip()), stream);
+    let result = handshake_queue::run_handshake(deadline, handshake, || ()).await;
+    let chain = std::mem::take(&mut *captured.lock().unwrap_or_else(PoisonError::into_inner));
+    match result {
         _ if !chain.is_empty() => Ok(chain),
-        Err(trouble) => Err(trouble),
+        Err(error) => Err(error),
         Ok(_) => Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into()),
     }
 }

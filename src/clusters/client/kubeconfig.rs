@@ -1,7 +1,7 @@
-//! The client certificate of a kubeconfig's user, for requests to API servers.
+//! Loads the client certificate of a kubeconfig user, for requests to API servers.
 //!
-//! Other ways to log in are refused by name: defib's clients use neither a token nor a program that fetches one. defib
-//! uses the server that the file names only for a management cluster. Its configuration has all other addresses.
+//! Other authentication methods are rejected by name: defib's clients use neither tokens nor credential plugins. The
+//! kubeconfig's server is used only for a management cluster. All other addresses come from defib's configuration.
 
 use std::path::Path;
 
@@ -11,57 +11,60 @@ use defib_base::kubeconfig::{KubeconfigContext, MAX_BYTES, parse_bool, resolve_c
 use defib_base::yaml::{self, YamlNode, YamlReader, YamlValue};
 use rustls::pki_types::ServerName;
 
-use super::credential::{CredentialError, Given};
-use super::tls::{Files, Part};
+use super::credential::{ContextCredential, CredentialError};
+use super::tls::{PemCredentialLoader, PemSource};
 
-/// Ways to log in that defib does not support.
-const OTHERS: [&str; 5] = ["exec", "auth-provider", "token", "tokenFile", "username"];
+/// User keys for authentication methods that defib does not support.
+const UNSUPPORTED_AUTH_KEYS: [&str; 5] = ["exec", "auth-provider", "token", "tokenFile", "username"];
 
-/// Ways to a server that defib does not take.
-const DETOURS: [&str; 2] = ["proxy-url", "tls-server-name"];
+/// Cluster keys for indirect connections, which defib does not support.
+const UNSUPPORTED_CLUSTER_KEYS: [&str; 2] = ["proxy-url", "tls-server-name"];
 
-/// The server of a kubeconfig.
+/// The host and port of a kubeconfig's `server_endpoints` URL.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Server {
-    /// A name, or an address without brackets.
+pub(super) struct KubeconfigServer {
+    /// A host name, or an IP address without brackets.
     pub(super) host: String,
     pub(super) port: u16,
 }
 
-impl Server {
-    /// `https://HOST` or `https://HOST:PORT`; `None`: it is anything else.
-    pub(super) fn of(url: &str) -> Option<Server> {
-        let place = url.strip_prefix("https://")?.trim_end_matches('/');
-        let (host, port) = match place.rsplit_once(':').filter(|_| !place.ends_with(']')) {
+impl KubeconfigServer {
+    /// Parses `https://HOST` or `https://HOST:PORT`. Returns `None` for anything else.
+    pub(super) fn parse(url: &str) -> Option<KubeconfigServer> {
+        let host_port = url.strip_prefix("https://")?.trim_end_matches('/');
+        let (host, port) = match host_port.rsplit_once(':').filter(|_| !host_port.ends_with(']')) {
             Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0)?),
-            None => (place, 443),
+            None => (host_port, 443),
         };
         let host = match host.strip_prefix('[') {
             Some(address) => address.strip_suffix(']')?,
             None => Some(host).filter(|host| !host.contains(':'))?,
         };
-        ServerName::try_from(host).ok().map(|_| Server { host: host.to_owned(), port })
+        ServerName::try_from(host).ok().map(|_| KubeconfigServer { host: host.to_owned(), port })
     }
 }
 
-/// The credential of a context.
-pub(super) fn credential(file: &Path, wanted: Option<&str>) -> Result<Given, CredentialError> {
-    read(file, wanted, |_, _| Some(Vec::new()))
+/// Loads the credential of a context.
+pub(super) fn load_credential(file: &Path, context_name: Option<&str>) -> Result<ContextCredential, CredentialError> {
+    load_context(file, context_name, |_, _| Some(Vec::new()))
 }
 
-/// The credential of a context, and its server.
-pub(super) fn with_server(file: &Path, wanted: Option<&str>) -> Result<Given, CredentialError> {
-    read(file, wanted, server)
+/// Loads the credential of a context together with its server.
+pub(super) fn load_credential_with_server(
+    file: &Path,
+    context_name: Option<&str>,
+) -> Result<ContextCredential, CredentialError> {
+    load_context(file, context_name, server_endpoints)
 }
 
-fn server(walk: &YamlReader<'_>, context: &KubeconfigContext<'_>) -> Option<Vec<String>> {
+fn server_endpoints(walk: &YamlReader<'_>, context: &KubeconfigContext<'_>) -> Option<Vec<String>> {
     let (name, cluster) = (yaml::quote_value(context.cluster.0), context.cluster.1);
-    if let Some((key, node)) = DETOURS.iter().find_map(|key| Some((key, cluster.get(key)?))) {
+    if let Some((key, node)) = UNSUPPORTED_CLUSTER_KEYS.iter().find_map(|key| Some((key, cluster.get(key)?))) {
         walk.error(node.position, format!("defib does not support {key}: give the cluster {name} its direct server"));
         return None;
     }
     let node = cluster.get("server");
-    let url = node.and_then(|node| walk.text(node, "server")).filter(|url| Server::of(url).is_some());
+    let url = node.and_then(|node| walk.text(node, "server")).filter(|url| KubeconfigServer::parse(url).is_some());
     if url.is_none() {
         let text = format!("the cluster {name} needs a server of the form https://HOST:PORT, without a path");
         walk.error(node.unwrap_or(cluster).position, text);
@@ -69,59 +72,64 @@ fn server(walk: &YamlReader<'_>, context: &KubeconfigContext<'_>) -> Option<Vec<
     Some(vec![url?.to_owned()])
 }
 
-fn read(
+fn load_context(
     file: &Path,
-    wanted: Option<&str>,
-    endpoints: fn(&YamlReader<'_>, &KubeconfigContext<'_>) -> Option<Vec<String>>,
-) -> Result<Given, CredentialError> {
+    context_name: Option<&str>,
+    read_endpoints: fn(&YamlReader<'_>, &KubeconfigContext<'_>) -> Option<Vec<String>>,
+) -> Result<ContextCredential, CredentialError> {
     let source = yaml::read_text(file, MAX_BYTES)?;
     let walk = YamlReader::new(file, &source);
     let parts = yaml::parse(&walk).and_then(|root| {
-        let context = resolve_context(&walk, &root, wanted)?;
-        let (ca, own) = (authority(&walk, file, &context), own(&walk, file, &context));
-        let endpoints = endpoints(&walk, &context);
-        let (certificate, key) = own?;
+        let context = resolve_context(&walk, &root, context_name)?;
+        let (ca, key_pair) = (ca_source(&walk, file, &context), key_pair_sources(&walk, file, &context));
+        let endpoints = read_endpoints(&walk, &context);
+        let (certificate, key) = key_pair?;
         Some(([ca?, certificate, key], endpoints?))
     });
     let (parts, endpoints) = walk.finish(parts)?;
-    Ok((Files::of(parts), endpoints))
+    Ok((PemCredentialLoader::from_sources(parts), endpoints))
 }
 
-/// The CAs that must have signed the API servers' certificates.
-fn authority(walk: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'_>) -> Option<Part> {
+/// Returns the CA bundle that verifies the API servers' certificates.
+fn ca_source(walk: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'_>) -> Option<PemSource> {
     let (name, cluster) = context.cluster;
-    if let Some(found) = part(walk, file, cluster, "certificate-authority") {
-        return found;
+    if let Some(source) = pem_source(walk, file, cluster, "certificate-authority") {
+        return source;
     }
-    let unchecked = cluster.get("insecure-skip-tls-verify").is_some_and(|node| match &node.value {
+    let skips_verify = cluster.get("insecure-skip-tls-verify").is_some_and(|node| match &node.value {
         YamlValue::Scalar(text) => parse_bool(text) == Some(true),
         _ => false,
     });
-    let why = if unchecked { "trusts whoever answers (insecure-skip-tls-verify)" } else { "names no authority" };
+    let reason = if skips_verify { "trusts whoever answers (insecure-skip-tls-verify)" } else { "names no authority" };
     let text = format!(
-        "the cluster {} {why}, and defib asks only whom it can check: add certificate-authority",
+        "the cluster {} {reason}, and defib asks only whom it can check: add certificate-authority",
         yaml::quote_value(name)
     );
     walk.error(cluster.position, text);
     None
 }
 
-/// Our certificate and its key.
-fn own(walk: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'_>) -> Option<(Part, Part)> {
-    let way_out = "defib asks with a client certificate: defib credentials issue makes one";
+/// Returns the client certificate and its key.
+fn key_pair_sources(
+    walk: &YamlReader<'_>,
+    file: &Path,
+    context: &KubeconfigContext<'_>,
+) -> Option<(PemSource, PemSource)> {
+    let hint = "defib asks with a client certificate: defib credentials issue makes one";
     let Some((name, user)) = context.user else {
-        let text = format!("the context {} has no user; {way_out}", yaml::quote_value(context.name));
+        let text = format!("the context {} has no user; {hint}", yaml::quote_value(context.name));
         walk.error(context.fields.position, text);
         return None;
     };
-    let (certificate, key) = (part(walk, file, user, "client-certificate"), part(walk, file, user, "client-key"));
+    let (certificate, key) =
+        (pem_source(walk, file, user, "client-certificate"), pem_source(walk, file, user, "client-key"));
     match (certificate, key) {
         (Some(certificate), Some(key)) => Some((certificate?, key?)),
         _ => {
             let name = yaml::quote_value(name);
-            let text = match OTHERS.iter().find(|other| user.get(other).is_some()) {
-                Some(other) => format!("the user {name} logs in by {other}; {way_out}"),
-                None => format!("the user {name} lacks client-certificate or client-key; {way_out}"),
+            let text = match UNSUPPORTED_AUTH_KEYS.iter().find(|method| user.get(method).is_some()) {
+                Some(method) => format!("the user {name} logs in by {method}; {hint}"),
+                None => format!("the user {name} lacks client-certificate or client-key; {hint}"),
             };
             walk.error(user.position, text);
             None
@@ -129,22 +137,22 @@ fn own(walk: &YamlReader<'_>, file: &Path, context: &KubeconfigContext<'_>) -> O
     }
 }
 
-/// The value of `KEY-data`, or else the file that `KEY` names, relative to the kubeconfig's own folder. The outer None:
-/// neither key is there. The inner None: it cannot be read.
-fn part(walk: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -> Option<Option<Part>> {
-    let data = format!("{key}-data");
-    if let Some(node) = map.get(&data) {
-        let text = walk.text(node, &data);
-        let packed: Option<String> = text.map(|text| text.split_whitespace().collect());
-        let bytes = packed.and_then(|packed| STANDARD.decode(packed).ok());
+/// Returns the value of `KEY-data`, or else the file that `KEY` names, relative to the kubeconfig's directory. Returns
+/// `None` if neither key is present, and `Some(None)` if the value is invalid.
+fn pem_source(walk: &YamlReader<'_>, file: &Path, map: &YamlNode, key: &str) -> Option<Option<PemSource>> {
+    let data_key = format!("{key}-data");
+    if let Some(node) = map.get(&data_key) {
+        let text = walk.text(node, &data_key);
+        let encoded: Option<String> = text.map(|text| text.split_whitespace().collect());
+        let bytes = encoded.and_then(|encoded| STANDARD.decode(encoded).ok());
         if bytes.is_none() {
-            walk.error(node.position, format!("{data} is not base64"));
+            walk.error(node.position, format!("{data_key} is not base64"));
         }
-        return Some(bytes.map(|bytes| Part::Text(file.to_owned(), bytes)));
+        return Some(bytes.map(|bytes| PemSource::Inline(file.to_owned(), bytes)));
     }
     let node = map.get(key)?;
-    let folder = file.parent().unwrap_or(Path::new(""));
-    Some(walk.text(node, key).map(|named| Part::File(folder.join(named))))
+    let directory = file.parent().unwrap_or(Path::new(""));
+    Some(walk.text(node, key).map(|path| PemSource::File(directory.join(path))))
 }
 
 #[cfg(test)]
@@ -152,16 +160,16 @@ mod tests {
     use defib_config::KubeconfigUser;
 
     use super::*;
-    use crate::client::credential::Credential;
-    use crate::client::testing::{Authority, LOOPBACK, written};
+    use crate::client::credential::ConfigFileCredential;
+    use crate::client::testing::{LOOPBACK, TestCa, write_file};
 
-    fn faults(folder: &Path, text: &str) -> Vec<String> {
-        let kubeconfig = written(folder, "admin.conf", text);
-        let credential = Credential::of_kubeconfig(&KubeconfigUser { kubeconfig, context: None });
-        credential.faults().iter().map(ToString::to_string).collect()
+    fn load_errors(directory: &Path, text: &str) -> Vec<String> {
+        let kubeconfig = write_file(directory, "admin.conf", text);
+        let credential = ConfigFileCredential::from_kubeconfig(&KubeconfigUser { kubeconfig, context: None });
+        credential.errors().iter().map(ToString::to_string).collect()
     }
 
-    fn kubeconfig(cluster: &str, user: &str) -> String {
+    fn kubeconfig_yaml(cluster: &str, user: &str) -> String {
         format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: a\ncontexts:\n- name: a\n  context: {{ cluster: prod, user: admin }}\n\
              clusters:\n- name: prod\n  cluster:\n    server: https://192.0.2.100:6443\n    {cluster}\n\
@@ -170,50 +178,51 @@ mod tests {
     }
 
     #[test]
-    fn a_client_certificate_is_taken_from_the_text_or_from_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let authority = Authority::new();
-        let (certificate, key) = authority.issue(LOOPBACK, 2100);
-        let packed = |text: &str| STANDARD.encode(text);
-        let inside = kubeconfig(
-            &format!("certificate-authority-data: {}", packed(&authority.pem)),
-            &format!("client-certificate-data: {}\n    client-key-data: {}", packed(&certificate), packed(&key)),
+    fn loads_client_certificate_inline_or_from_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let ca = TestCa::new();
+        let (certificate, key) = ca.issue(LOOPBACK, 2100);
+        let encode = |text: &str| STANDARD.encode(text);
+        let inline = kubeconfig_yaml(
+            &format!("certificate-authority-data: {}", encode(&ca.pem)),
+            &format!("client-certificate-data: {}\n    client-key-data: {}", encode(&certificate), encode(&key)),
         );
-        assert_eq!(faults(folder.path(), &inside), Vec::<String>::new());
-        let files = kubeconfig("certificate-authority: ca.crt", "client-certificate: own.crt\n    client-key: own.key");
-        assert!(faults(folder.path(), &files).iter().any(|fault| fault.contains("cannot read")));
-        for (name, text) in [("ca.crt", &authority.pem), ("own.crt", &certificate), ("own.key", &key)] {
-            written(folder.path(), name, text);
+        assert_eq!(load_errors(directory.path(), &inline), Vec::<String>::new());
+        let files =
+            kubeconfig_yaml("certificate-authority: ca.crt", "client-certificate: own.crt\n    client-key: own.key");
+        assert!(load_errors(directory.path(), &files).iter().any(|error| error.contains("cannot read")));
+        for (name, text) in [("ca.crt", &ca.pem), ("own.crt", &certificate), ("own.key", &key)] {
+            write_file(directory.path(), name, text);
         }
-        assert_eq!(faults(folder.path(), &files), Vec::<String>::new());
+        assert_eq!(load_errors(directory.path(), &files), Vec::<String>::new());
     }
 
     #[test]
-    fn a_server_is_a_name_or_an_address_with_a_port_and_nothing_else() {
-        let read = |url| Server::of(url).map(|Server { host, port }| format!("{host} {port}"));
-        assert_eq!(read("https://192.0.2.1:6443").as_deref(), Some("192.0.2.1 6443"));
-        assert_eq!(read("https://[2001:db8::1]:6443/").as_deref(), Some("2001:db8::1 6443"));
-        assert_eq!(read("https://[2001:db8::1]").as_deref(), Some("2001:db8::1 443"));
-        assert_eq!(read("https://api.example.org").as_deref(), Some("api.example.org 443"));
+    fn server_url_accepts_only_host_and_port() {
+        let parse = |url| KubeconfigServer::parse(url).map(|KubeconfigServer { host, port }| format!("{host} {port}"));
+        assert_eq!(parse("https://192.0.2.1:6443").as_deref(), Some("192.0.2.1 6443"));
+        assert_eq!(parse("https://[2001:db8::1]:6443/").as_deref(), Some("2001:db8::1 6443"));
+        assert_eq!(parse("https://[2001:db8::1]").as_deref(), Some("2001:db8::1 443"));
+        assert_eq!(parse("https://api.example.org").as_deref(), Some("api.example.org 443"));
         for url in ["", "http://a", "https://", "https://a:0", "https://a:1/k8s", "https://a/b", "https://u:p@a:1"] {
-            assert_eq!(read(url), None, "{url}");
+            assert_eq!(parse(url), None, "{url}");
         }
     }
 
     #[test]
-    fn other_ways_to_log_in_are_refused_by_name_and_every_fault_at_once() {
-        let folder = tempfile::tempdir().unwrap();
-        for (user, by) in [
+    fn rejects_other_auth_methods_and_reports_all_errors() {
+        let directory = tempfile::tempdir().unwrap();
+        for (user, expected) in [
             ("token: s3cret", "logs in by token"),
             ("tokenFile: /var/run/s3cret", "logs in by tokenFile"),
             ("exec: { apiVersion: client.authentication.k8s.io/v1, command: aws }", "logs in by exec"),
             ("auth-provider: { name: oidc }", "logs in by auth-provider"),
             ("client-certificate: own.crt", "lacks client-certificate or client-key"),
         ] {
-            let said = faults(folder.path(), &kubeconfig("insecure-skip-tls-verify: True", user));
-            assert_eq!(said.len(), 1, "{said:?}");
-            assert!(said[0].contains(by) && said[0].contains("defib credentials issue"), "{said:?}");
-            assert!(said[0].contains("trusts whoever answers") && !said[0].contains("s3cret"), "{said:?}");
+            let errors = load_errors(directory.path(), &kubeconfig_yaml("insecure-skip-tls-verify: True", user));
+            assert_eq!(errors.len(), 1, "{errors:?}");
+            assert!(errors[0].contains(expected) && errors[0].contains("defib credentials issue"), "{errors:?}");
+            assert!(errors[0].contains("trusts whoever answers") && !errors[0].contains("s3cret"), "{errors:?}");
         }
     }
 }

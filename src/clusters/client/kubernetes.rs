@@ -1,13 +1,13 @@
-//! Requests to one API server: `GET`, HTTP/1.1, over one held TLS connection.
+//! API server client: `GET` requests over one persistent HTTP/1.1 TLS connection.
 //!
-//! A request over a held connection costs a sixth of one over a fresh connection. HTTP/1.1 costs less than HTTP/2, and
-//! shows the end of a connection as well. A held connection that does not answer does not show whether the process or
-//! the machine is gone. So defib dials the address once more before the deadline passes, and the failure names the
-//! stage that failed. [`OnDisconnect`] is called when a held connection ends between two requests.
+//! A request on a persistent connection costs a sixth of one on a new connection. HTTP/1.1 is cheaper than HTTP/2 and
+//! detects a closed connection equally well. An unresponsive connection does not show whether the process or the
+//! machine is down, so the client dials the address again before the deadline and reports the stage that failed.
+//! [`OnDisconnect`] is called when the persistent connection closes between requests.
 //!
-//! One deadline covers everything, and an answer has at most [`BODY_BYTES_MAX`]. A request that was sent is repeated
-//! only over a fresh connection, if the connection that a caller kept turns out to be closed
-//! ([`Kubernetes::get_over`]). Not here: what the answer of a path means (`observe::poll`).
+//! One deadline covers the whole request, and a response body is limited to [`BODY_BYTES_MAX`]. A request that was sent
+//! is retried only on a new connection, when a caller's cached connection turns out to be closed
+//! ([`ApiServerClient::get_with_connection`]). `observe::poll` interprets the responses.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -34,399 +34,414 @@ use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 
-use super::certificate::{not_after, unix_ms};
+use super::certificate::{not_after, to_unix_ms};
 use super::connection_age::ConnectionAge;
-use super::disconnect::{Line, OnDisconnect};
-use super::failure::{dial, of_io};
-use super::kept::{Access, Kept};
-use super::{CONNECT_WITHIN, Trouble, detail};
-use super::{named, tls, turn};
+use super::credential_cache::{ClientAuth, CredentialCache};
+use super::disconnect::{DisconnectNotifier, OnDisconnect};
+use super::failure::{classify_io_error, dial};
+use super::{CONNECT_TIMEOUT, ProbeError, sanitize_detail};
+use super::{dns, handshake_queue, tls};
 
-/// The refusal of a server that knows who asks, and finds no role that allows it.
-pub(crate) const FORBIDDEN: &str = "status 403";
+/// The reason reported when the server authenticates the client but no role permits the request.
+pub(crate) const FORBIDDEN_REASON: &str = "status 403";
 
-/// The limit of an answer's body; a verbose `/readyz` has 2 KiB.
+/// Maximum size of a response body. A verbose `/readyz` returns 2 KiB.
 pub const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// The limit of an answer's head.
+/// Maximum size of a response head.
 pub(super) const HEAD_BYTES_MAX: usize = 16 * 1024;
 
-/// When a server does not answer, its address is dialled once more at most this long before the deadline. This is a
-/// little longer than a dial may take, so that the dial ends first.
-const BESIDE_MAX: Duration = CONNECT_WITHIN.saturating_add(Duration::from_millis(100));
+/// An unresponsive server is dialled again at most this long before the deadline. Slightly longer than the connect
+/// timeout, so that the dial finishes first.
+const REDIAL_LEAD_MAX: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_millis(100));
 
-/// A held connection is replaced after this time. An API server reloads its certificate without closing connections, so
-/// only a new handshake shows a bad one.
-const HELD_FOR_MAX: Duration = Duration::from_secs(5 * 60);
+/// A persistent connection is replaced after this time. An API server reloads its certificate without closing
+/// connections, so only a new handshake reveals a bad one.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// An API server's answer, with a status other than 401 and 403.
+/// An API server's response, with a status other than 401 and 403.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    /// The HTTP status.
+pub struct ApiServerResponse {
     pub status: u16,
-    /// The body, within the limit of its connection; bytes that are not UTF-8 are replaced.
+    /// The body, within the connection's size limit. Invalid UTF-8 is replaced.
     pub body: String,
-    /// The certificate of the connection that carried the answer.
-    pub certificate: Shown,
-    /// The pause that the server asks for: the whole seconds in `Retry-After`.
+    /// The server certificate of the connection that carried the response.
+    pub certificate: PresentedCertificate,
+    /// The `Retry-After` header, in whole seconds.
     pub retry_after: Option<Duration>,
 }
 
-/// The certificate that a server showed.
+/// The fingerprint and expiry of a certificate that a server presented.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shown {
+pub struct PresentedCertificate {
     /// The SHA-256 of its DER form, in hex.
     pub sha256: String,
-    /// Until when it is valid. None if that cannot be read.
+    /// The expiry time. `None` if it cannot be parsed.
     pub not_after: Option<UnixMs>,
 }
 
-impl Shown {
-    /// The details of a certificate in DER.
+impl PresentedCertificate {
     #[must_use]
-    pub fn of(der: &[u8]) -> Shown {
+    pub fn from_der(der: &[u8]) -> PresentedCertificate {
         let mut sha256 = String::with_capacity(2 * SHA256.output_len());
         for byte in digest(&SHA256, der).as_ref() {
-            for half in [byte >> 4, byte & 0xf] {
-                sha256.extend(char::from_digit(u32::from(half), 16));
+            for nibble in [byte >> 4, byte & 0xf] {
+                sha256.extend(char::from_digit(u32::from(nibble), 16));
             }
         }
-        Shown { sha256, not_after: not_after(der).and_then(unix_ms) }
+        PresentedCertificate { sha256, not_after: not_after(der).and_then(to_unix_ms) }
     }
 }
 
-/// One API server, or any other server at its address.
+/// Client for one API server, or whichever server listens at its address.
 #[derive(Debug)]
-pub struct Kubernetes {
+pub struct ApiServerClient {
     address: SocketAddr,
-    credential: Arc<Kept>,
+    credential: Arc<CredentialCache>,
     on_disconnect: OnDisconnect,
-    /// The newest `Retry-After`, in milliseconds; 0 for none.
-    rest_ms: AtomicU64,
-    held: Mutex<Option<Connection>>,
+    /// The most recent `Retry-After`, in milliseconds; 0 for none.
+    retry_after_ms: AtomicU64,
+    connection: Mutex<Option<ApiServerConnection>>,
 }
 
-impl Kubernetes {
-    /// Nothing is opened or dialled yet.
+impl ApiServerClient {
+    /// Creates a client without reading the credential or connecting.
     #[must_use]
-    pub fn new(address: SocketAddr, credential: Arc<Kept>) -> Kubernetes {
-        Kubernetes {
+    pub fn new(address: SocketAddr, credential: Arc<CredentialCache>) -> ApiServerClient {
+        ApiServerClient {
             address,
             credential,
             on_disconnect: OnDisconnect::default(),
-            rest_ms: AtomicU64::default(),
-            held: Mutex::default(),
+            retry_after_ms: AtomicU64::default(),
+            connection: Mutex::default(),
         }
     }
 
-    /// Calls this when the held connection ends by itself.
+    /// Sets the callback for when the persistent connection closes unexpectedly.
     #[must_use]
-    pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> Kubernetes {
-        Kubernetes { on_disconnect, ..self }
+    pub fn on_disconnect(self, on_disconnect: OnDisconnect) -> ApiServerClient {
+        ApiServerClient { on_disconnect, ..self }
     }
 
-    /// Asks for `path` over the held connection. A fresh connection replaces it if there is none, or if the credential
-    /// has changed since. After a failure no connection is held.
+    /// Requests `path` on the persistent connection. Opens a new connection if there is none or the credential has
+    /// changed. Drops the connection after a failure.
     ///
     /// # Errors
-    /// [`Trouble`]: how the server failed, or why its state is unknown. 401 and 403 are [`UnknownCause::Unauthorized`].
-    pub async fn get(&self, path: &str, until: AwakeInstant) -> Result<Answer, Trouble> {
-        let access = self.credential.access(until).await?;
-        let held = self.held().take().filter(|held| held.serves(&access));
-        let mut connection = match held {
-            Some(held) => held,
-            None => open(self.address, access, until, self.on_disconnect.line()).await?,
+    /// [`ProbeError`] with the server's failure, or the reason its state is unknown. 401 and 403 are
+    /// [`UnknownCause::Unauthorized`].
+    pub async fn get(&self, path: &str, deadline: AwakeInstant) -> Result<ApiServerResponse, ProbeError> {
+        let auth = self.credential.client_auth(deadline).await?;
+        let cached = self.lock_connection().take().filter(|cached| cached.is_reusable(&auth));
+        let mut connection = match cached {
+            Some(cached) => cached,
+            None => open_connection(self.address, auth, deadline, self.on_disconnect.notifier()).await?,
         };
-        let answer = self.unless_silent(connection.get(path, until), until).await?;
-        *self.held() = Some(connection);
-        let rest = answer.retry_after.map_or(0, |rest| u64::try_from(rest.as_millis()).unwrap_or(u64::MAX));
-        self.rest_ms.store(rest, Ordering::Relaxed);
-        answer.authorized()
+        let response = self.await_with_redial(connection.get(path, deadline), deadline).await?;
+        *self.lock_connection() = Some(connection);
+        let retry_after =
+            response.retry_after.map_or(0, |retry_after| u64::try_from(retry_after.as_millis()).unwrap_or(u64::MAX));
+        self.retry_after_ms.store(retry_after, Ordering::Relaxed);
+        response.check_authorized()
     }
 
-    /// The pause that the newest answer to [`Kubernetes::get`] asks for, if any.
+    /// Returns the `Retry-After` of the most recent response to [`ApiServerClient::get`], if any.
     #[must_use]
-    pub fn asked_for_rest(&self) -> Option<Duration> {
-        Some(self.rest_ms.load(Ordering::Relaxed)).filter(|rest| *rest > 0).map(Duration::from_millis)
+    pub fn retry_after(&self) -> Option<Duration> {
+        Some(self.retry_after_ms.load(Ordering::Relaxed)).filter(|millis| *millis > 0).map(Duration::from_millis)
     }
 
-    /// Opens a separate connection, for a probe that must see which server answers *now*.
+    /// Opens a separate connection, for a probe that must see which server responds *now*.
     ///
     /// # Errors
-    /// As [`Kubernetes::get`].
-    pub async fn open(&self, until: AwakeInstant) -> Result<Connection, Trouble> {
-        let access = self.credential.access(until).await?;
-        open(self.address, access, until, OnDisconnect::default().line()).await
+    /// As [`ApiServerClient::get`].
+    pub async fn connect(&self, deadline: AwakeInstant) -> Result<ApiServerConnection, ProbeError> {
+        let auth = self.credential.client_auth(deadline).await?;
+        open_connection(self.address, auth, deadline, OnDisconnect::default().notifier()).await
     }
 
-    /// Asks for `path` over a connection that the caller keeps in `kept`. If that is closed, a fresh connection
-    /// replaces it. A kept connection that turns out to be closed says nothing about the server. After a failure no
-    /// connection is kept.
+    /// Requests `path` on the connection that the caller caches in `cached`. A closed connection is not a server
+    /// failure: it is replaced with a new one. Leaves `cached` empty after a failure.
     ///
     /// # Errors
-    /// As [`Kubernetes::get`].
-    pub async fn get_over(
+    /// As [`ApiServerClient::get`].
+    pub async fn get_with_connection(
         &self,
-        kept: &mut Option<Connection>,
+        cached: &mut Option<ApiServerConnection>,
         path: &str,
-        until: AwakeInstant,
-    ) -> Result<Answer, Trouble> {
-        if let Some(mut connection) = kept.take().filter(Connection::is_open) {
-            match self.unless_silent(connection.get(path, until), until).await {
-                Err(Trouble::Failed(ProbeFailure::Reset)) => {}
-                answer => {
-                    *kept = Some(connection).filter(|_| answer.is_ok());
-                    return answer?.authorized();
+        deadline: AwakeInstant,
+    ) -> Result<ApiServerResponse, ProbeError> {
+        if let Some(mut connection) = cached.take().filter(ApiServerConnection::is_open) {
+            match self.await_with_redial(connection.get(path, deadline), deadline).await {
+                Err(ProbeError::Failed(ProbeFailure::Reset)) => {}
+                response => {
+                    *cached = Some(connection).filter(|_| response.is_ok());
+                    return response?.check_authorized();
                 }
             }
         }
-        let mut connection = self.open(until).await?;
-        let answer = self.unless_silent(connection.get(path, until), until).await?;
-        *kept = Some(connection);
-        answer.authorized()
+        let mut connection = self.connect(deadline).await?;
+        let response = self.await_with_redial(connection.get(path, deadline), deadline).await?;
+        *cached = Some(connection);
+        response.check_authorized()
     }
 
-    fn held(&self) -> std::sync::MutexGuard<'_, Option<Connection>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_connection(&self) -> std::sync::MutexGuard<'_, Option<ApiServerConnection>> {
+        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for the answer. If it does not come, checks whether the machine still takes connections.
-    async fn unless_silent(
+    /// Awaits the response. If it is late, checks whether the machine still accepts connections.
+    async fn await_with_redial(
         &self,
-        answer: impl Future<Output = Result<Answer, Trouble>>,
-        until: AwakeInstant,
-    ) -> Result<Answer, Trouble> {
-        let mut trouble = None;
-        let beside = async {
-            let lead = BESIDE_MAX.min(until.saturating_duration_since(AwakeInstant::now()) * 2 / 3);
-            sleep_until(until.checked_sub(lead).unwrap_or(until)).await;
-            trouble = dial(self.address, until).await.err();
+        response: impl Future<Output = Result<ApiServerResponse, ProbeError>>,
+        deadline: AwakeInstant,
+    ) -> Result<ApiServerResponse, ProbeError> {
+        let mut dial_error = None;
+        let redial = async {
+            let lead = REDIAL_LEAD_MAX.min(deadline.saturating_duration_since(AwakeInstant::now()) * 2 / 3);
+            sleep_until(deadline.checked_sub(lead).unwrap_or(deadline)).await;
+            dial_error = dial(self.address, deadline).await.err();
             pending::<Infallible>().await
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            never = beside => match never {},
-            answer = answer => answer,
+            never = redial => match never {},
+            response = response => response,
         };
-        match (answer, trouble) {
-            (Err(Trouble::Failed(ProbeFailure::Timeout(_))), Some(trouble @ Trouble::Failed(_))) => Err(trouble),
-            (answer, _) => answer,
+        match (response, dial_error) {
+            (Err(ProbeError::Failed(ProbeFailure::Timeout(_))), Some(dial_error @ ProbeError::Failed(_))) => {
+                Err(dial_error)
+            }
+            (response, _) => response,
         }
     }
 }
 
-/// An open connection, and how long it took to open. It is closed when it is dropped.
+/// An open API server connection and its setup times. Closed on drop.
 #[derive(Debug)]
-pub struct Connection {
+pub struct ApiServerConnection {
     host: HeaderValue,
-    access: Access,
+    auth: ClientAuth,
     sender: SendRequest<Empty<Bytes>>,
     driver: AbortHandle,
-    line: Line,
+    disconnect_handle: DisconnectNotifier,
     age: ConnectionAge,
-    /// A request was sent and is not answered yet.
-    busy: Arc<AtomicBool>,
-    /// The limit of an answer's body.
+    /// Whether a request is awaiting its response.
+    in_flight: Arc<AtomicBool>,
+    /// Maximum size of a response body.
     body_bytes_max: usize,
-    /// How long TCP took.
-    pub connect: Duration,
-    /// How long TLS took after that.
-    pub handshake: Duration,
-    /// The certificate that the server showed.
-    pub certificate: Shown,
+    /// Duration of the TCP connect.
+    pub connect_time: Duration,
+    /// Duration of the TLS handshake.
+    pub handshake_time: Duration,
+    /// The certificate that the server presented.
+    pub certificate: PresentedCertificate,
 }
 
-impl Drop for Connection {
+impl Drop for ApiServerConnection {
     fn drop(&mut self) {
-        self.line.let_go();
+        self.disconnect_handle.suppress();
         self.driver.abort();
     }
 }
 
-async fn open(address: SocketAddr, access: Access, until: AwakeInstant, line: Line) -> Result<Connection, Trouble> {
-    let began = AwakeInstant::now();
-    let stream = dial(address, until).await?;
-    greet(stream, (ServerName::from(address.ip()), address.to_string()), access, (began, until), line).await
+async fn open_connection(
+    address: SocketAddr,
+    auth: ClientAuth,
+    deadline: AwakeInstant,
+    disconnect_handle: DisconnectNotifier,
+) -> Result<ApiServerConnection, ProbeError> {
+    let started_at = AwakeInstant::now();
+    let stream = dial(address, deadline).await?;
+    establish_connection(
+        stream,
+        (ServerName::from(address.ip()), address.to_string()),
+        auth,
+        (started_at, deadline),
+        disconnect_handle,
+    )
+    .await
 }
 
-/// Opens a connection to the first of a host's addresses that takes one. The certificate must name `host`.
+/// Connects to the first of a host's addresses that accepts. The certificate must be valid for `host`.
 ///
 /// # Errors
-/// As [`Kubernetes::get`].
-pub(super) async fn open_named(
+/// As [`ApiServerClient::get`].
+pub(super) async fn connect_to_host(
     host: &str,
     addresses: &[SocketAddr],
-    access: Access,
-    until: AwakeInstant,
-) -> Result<Connection, Trouble> {
-    let began = AwakeInstant::now();
-    let name = ServerName::try_from(host.to_owned()).map_err(Trouble::own_side)?;
-    let stream = named::dial_first(addresses, until).await?;
-    let address = stream.peer_addr().map_err(|error| of_io(&error, TimeoutStage::Connect))?;
+    auth: ClientAuth,
+    deadline: AwakeInstant,
+) -> Result<ApiServerConnection, ProbeError> {
+    let started_at = AwakeInstant::now();
+    let name = ServerName::try_from(host.to_owned()).map_err(ProbeError::local)?;
+    let stream = dns::dial_first(addresses, deadline).await?;
+    let address = stream.peer_addr().map_err(|error| classify_io_error(&error, TimeoutStage::Connect))?;
     let host = match name {
         ServerName::DnsName(_) => format!("{host}:{}", address.port()),
         _ => address.to_string(),
     };
-    greet(stream, (name, host), access, (began, until), OnDisconnect::default().line()).await
+    establish_connection(stream, (name, host), auth, (started_at, deadline), OnDisconnect::default().notifier()).await
 }
 
-/// TLS and HTTP over a stream whose dial `began` then. `host` is for the header `Host`.
-async fn greet(
+/// Performs the TLS and HTTP handshakes on a stream whose dial began at `started_at`. `host` is the `Host` header.
+async fn establish_connection(
     stream: TcpStream,
     (name, host): (ServerName<'static>, String),
-    access: Access,
-    (began, until): (AwakeInstant, AwakeInstant),
-    line: Line,
-) -> Result<Connection, Trouble> {
-    let connected = AwakeInstant::now();
-    let shake = TlsConnector::from(Arc::clone(&access.tls)).connect(name, stream);
-    let mut begun = connected;
-    let stream = turn::taken(until, shake, || begun = AwakeInstant::now()).await?;
-    let agreed = AwakeInstant::now();
-    let age = ConnectionAge::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(HELD_FOR_MAX));
-    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| Shown::of(leaf));
+    auth: ClientAuth,
+    (started_at, deadline): (AwakeInstant, AwakeInstant),
+    disconnect_handle: DisconnectNotifier,
+) -> Result<ApiServerConnection, ProbeError> {
+    let connected_at = AwakeInstant::now();
+    let handshake = TlsConnector::from(Arc::clone(&auth.tls)).connect(name, stream);
+    let mut handshake_start = connected_at;
+    let stream = handshake_queue::run_handshake(deadline, handshake, || handshake_start = AwakeInstant::now()).await?;
+    let handshake_end = AwakeInstant::now();
+    let age = ConnectionAge::new(stream.get_ref().1.peer_certificates().unwrap_or_default(), Some(CONNECTION_AGE_MAX));
+    let certificate =
+        stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|leaf| PresentedCertificate::from_der(leaf));
     let (sender, connection) = Builder::new()
         .max_buf_size(HEAD_BYTES_MAX)
         .handshake(TokioIo::new(stream))
         .await
-        .map_err(|error| of_hyper(&error))?;
-    let busy = Arc::new(AtomicBool::new(false));
-    let (end, asked, address) = (line.clone(), Arc::clone(&busy), host.clone());
+        .map_err(|error| classify_hyper_error(&error))?;
+    let in_flight = Arc::new(AtomicBool::new(false));
+    let (driver_disconnect, driver_in_flight, address) =
+        (disconnect_handle.clone(), Arc::clone(&in_flight), host.clone());
     let driver = tokio::spawn(async move {
         if let Err(error) = connection.await {
             tracing::trace!(%address, %error, "a held connection ended");
         }
-        // If a request is waiting, its own failure reports the end.
-        if !asked.load(Ordering::Relaxed) {
-            end.ended();
+        // If a request is in flight, its failure reports the disconnect.
+        if !driver_in_flight.load(Ordering::Relaxed) {
+            driver_disconnect.notify_disconnect();
         }
     });
-    Ok(Connection {
-        host: HeaderValue::from_maybe_shared(Bytes::from(host)).map_err(Trouble::own_side)?,
-        access,
+    Ok(ApiServerConnection {
+        host: HeaderValue::from_maybe_shared(Bytes::from(host)).map_err(ProbeError::local)?,
+        auth,
         sender,
         driver: driver.abort_handle(),
-        line,
+        disconnect_handle,
         age,
-        busy,
+        in_flight,
         body_bytes_max: BODY_BYTES_MAX,
-        connect: connected.saturating_duration_since(began),
-        handshake: agreed.saturating_duration_since(begun),
+        connect_time: connected_at.saturating_duration_since(started_at),
+        handshake_time: handshake_end.saturating_duration_since(handshake_start),
         certificate: certificate.unwrap_or_default(),
     })
 }
 
-impl Connection {
+impl ApiServerConnection {
     fn is_open(&self) -> bool {
         !self.sender.is_closed()
     }
 
-    /// Whether it is open, was opened with this credential, and still shows what a new client would get.
-    pub(super) fn serves(&self, access: &Access) -> bool {
-        self.is_open() && self.access.is(access) && self.age.is_current()
+    /// Returns whether the connection is open, uses this credential, and still reflects what a new client would get.
+    pub(super) fn is_reusable(&self, auth: &ClientAuth) -> bool {
+        self.is_open() && self.auth.is_same_as(auth) && self.age.is_current()
     }
 
-    /// With another limit for the body of an answer.
-    pub(super) fn reading(mut self, body_bytes_max: usize) -> Connection {
+    /// Sets the maximum size of a response body.
+    pub(super) fn with_body_limit(mut self, body_bytes_max: usize) -> ApiServerConnection {
         self.body_bytes_max = body_bytes_max;
         self
     }
 
-    /// Asks for `path`, which begins with `/`, and reads the whole answer.
+    /// Requests `path`, which must start with `/`, and reads the whole response.
     ///
     /// # Errors
-    /// As [`Kubernetes::get`], except that any status is an answer.
-    pub async fn get(&mut self, path: &str, until: AwakeInstant) -> Result<Answer, Trouble> {
-        self.get_as(path, "*/*", until).await
+    /// As [`ApiServerClient::get`], except that no status is an error.
+    pub async fn get(&mut self, path: &str, deadline: AwakeInstant) -> Result<ApiServerResponse, ProbeError> {
+        self.get_with_accept(path, "*/*", deadline).await
     }
 
-    /// The same in this format.
-    pub(super) async fn get_as(
+    /// Like `get`, with the given `Accept` header.
+    pub(super) async fn get_with_accept(
         &mut self,
         path: &str,
         accept: &'static str,
-        until: AwakeInstant,
-    ) -> Result<Answer, Trouble> {
+        deadline: AwakeInstant,
+    ) -> Result<ApiServerResponse, ProbeError> {
         let mut request = hyper::Request::get(path)
             .header(HOST, self.host.clone())
             .header(USER_AGENT, HeaderValue::from_static(concat!("defib/", env!("CARGO_PKG_VERSION"))))
             .header(ACCEPT, HeaderValue::from_static(accept))
             .body(Empty::new())
-            .map_err(Trouble::own_side)?;
-        request.headers_mut().extend(self.access.authorization.clone().map(|token| (AUTHORIZATION, token)));
-        self.busy.store(true, Ordering::Relaxed);
+            .map_err(ProbeError::local)?;
+        request.headers_mut().extend(self.auth.authorization.clone().map(|token| (AUTHORIZATION, token)));
+        self.in_flight.store(true, Ordering::Relaxed);
         let exchange = async {
-            let response = self.sender.send_request(request).await.map_err(|error| of_hyper(&error))?;
+            let response = self.sender.send_request(request).await.map_err(|error| classify_hyper_error(&error))?;
             let status = response.status().as_u16();
-            let retry_after = retry_after(response.headers());
+            let retry_after = parse_retry_after(response.headers());
             if response.headers().get(CONNECTION).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close")) {
-                self.line.let_go();
+                self.disconnect_handle.suppress();
             }
             let body = Limited::new(response.into_body(), self.body_bytes_max).collect().await;
-            let body = body.map_err(|error| of_body(error.as_ref()))?.to_bytes();
-            self.busy.store(false, Ordering::Relaxed);
+            let body = body.map_err(|error| classify_body_error(error.as_ref()))?.to_bytes();
+            self.in_flight.store(false, Ordering::Relaxed);
             if self.sender.is_closed() {
-                self.line.ended();
+                self.disconnect_handle.notify_disconnect();
             }
-            Ok(Answer {
+            Ok(ApiServerResponse {
                 status,
                 body: String::from_utf8_lossy(&body).into_owned(),
                 certificate: self.certificate.clone(),
                 retry_after,
             })
         };
-        timeout_at(until, exchange).await.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))
+        timeout_at(deadline, exchange).await.unwrap_or(Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))
     }
 }
 
-/// `Retry-After` in seconds. A date in this header is ignored.
-fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+/// Parses `Retry-After` as seconds. Ignores the date form.
+fn parse_retry_after(headers: &HeaderMap) -> Option<Duration> {
     headers.get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok().map(Duration::from_secs)
 }
 
-impl Answer {
-    /// The answer, unless its status refuses access.
+impl ApiServerResponse {
+    /// Returns the response unless its status denies access.
     ///
     /// # Errors
     /// 401 and 403 are [`UnknownCause::Unauthorized`].
-    pub fn authorized(self) -> Result<Answer, Trouble> {
+    pub fn check_authorized(self) -> Result<ApiServerResponse, ProbeError> {
         match self.status {
-            401 => Err(Trouble::Unknown(UnknownCause::Unauthorized("status 401".to_owned()))),
-            403 => Err(Trouble::Unknown(UnknownCause::Unauthorized(FORBIDDEN.to_owned()))),
+            401 => Err(ProbeError::Unknown(UnknownCause::Unauthorized("status 401".to_owned()))),
+            403 => Err(ProbeError::Unknown(UnknownCause::Unauthorized(FORBIDDEN_REASON.to_owned()))),
             _ => Ok(self),
         }
     }
 
-    /// The answer as a failure, for callers that need another status.
+    /// Converts the response to a failure, for callers that expected another status.
     #[must_use]
     pub fn into_failure(self) -> ProbeFailure {
-        ProbeFailure::Status { code: self.status, detail: detail(&self.body) }
+        ProbeFailure::Status { code: self.status, detail: sanitize_detail(&self.body) }
     }
 }
 
-fn of_body(error: &(dyn Error + Send + Sync + 'static)) -> Trouble {
+fn classify_body_error(error: &(dyn Error + Send + Sync + 'static)) -> ProbeError {
     if error.is::<LengthLimitError>() {
         return ProbeFailure::TooLarge.into();
     }
     match error.downcast_ref::<hyper::Error>() {
-        Some(error) => of_hyper(error),
-        None => ProbeFailure::Protocol(detail(&error.to_string())).into(),
+        Some(error) => classify_hyper_error(error),
+        None => ProbeFailure::Protocol(sanitize_detail(&error.to_string())).into(),
     }
 }
 
-pub(crate) fn of_hyper(error: &hyper::Error) -> Trouble {
-    // The cause comes first, because hyper wraps the errors of the kernel and of rustls.
+pub(crate) fn classify_hyper_error(error: &hyper::Error) -> ProbeError {
+    // Check the source chain first, because hyper wraps kernel and rustls errors.
     let mut cause = error.source();
     while let Some(inner) = cause {
         if let Some(io) = inner.downcast_ref::<std::io::Error>() {
-            if let Some(words) = tls::behind(io).and_then(tls::refuses_us) {
-                return Trouble::Unknown(UnknownCause::Unauthorized(words.to_owned()));
+            if let Some(reason) = tls::as_rustls_error(io).and_then(tls::client_rejection) {
+                return ProbeError::Unknown(UnknownCause::Unauthorized(reason.to_owned()));
             }
-            return of_io(io, TimeoutStage::Response).into();
+            return classify_io_error(io, TimeoutStage::Response).into();
         }
         cause = inner.source();
     }
-    let text = || detail(&error.to_string());
+    let text = || sanitize_detail(&error.to_string());
     if error.is_parse_too_large() {
         ProbeFailure::TooLarge.into()
     } else if error.is_parse() {

@@ -1,8 +1,8 @@
-//! Clients for the components of a control plane: dialling, TLS, and the reason of a failure.
+//! Clients for the components of a control plane: dialing, TLS, and failure classification.
 //!
-//! A client gets one request and returns the answer, or a [`Trouble`]. One deadline covers everything that it does, the
-//! dial included. The size of an answer has a limit. Each client connects to exactly one address, never through another
-//! node. Not here: what an answer means, and when to ask or to repeat (`observe`).
+//! A client takes one request and returns the response or a [`ProbeError`]. One deadline covers everything, including
+//! the dial. The size of a response is limited. Each client connects to exactly one address, never through another
+//! node. Interpreting responses and scheduling probes is the job of `observe`.
 
 pub mod certificate;
 pub mod channel;
@@ -10,21 +10,21 @@ pub mod cluster_api;
 mod cluster_info;
 mod connection_age;
 pub mod credential;
+pub mod credential_cache;
 pub mod disconnect;
+pub mod dns;
 pub mod endpoint;
 pub mod etcd;
 pub mod exchange;
 pub mod exposition;
 pub mod failure;
 pub(crate) mod handshake;
-pub mod kept;
+pub(crate) mod handshake_queue;
 mod kubeconfig;
 pub mod kubernetes;
-pub mod named;
 pub mod nodes;
 pub mod talos;
 pub mod tls;
-pub(crate) mod turn;
 
 #[cfg(test)]
 pub(crate) mod testing;
@@ -33,56 +33,58 @@ use std::time::Duration;
 
 use defib_engine::observation::{ProbeFailure, ProbeOutcome, UnknownCause};
 
-/// A TCP connection attempt ends after this time, also if the whole deadline is longer. A machine that is up answers a
-/// SYN in far less, and a lost SYN is sent again after 1 s.
-pub const CONNECT_WITHIN: Duration = Duration::from_millis(1_500);
+/// The timeout of a TCP connection attempt, even if the overall deadline is longer. A machine that is up answers a SYN
+/// much sooner, and a lost SYN is retransmitted after 1 s.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// At most this many characters of a text from the server are shown.
-pub(crate) const DETAIL_CHARS: usize = 160;
+pub(crate) const MAX_DETAIL_CHARS: usize = 160;
 
-/// Why there is no answer.
+/// Why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
-    /// The other side failed.
+pub enum ProbeError {
+    /// The server failed.
     #[error("{0}")]
     Failed(ProbeFailure),
-    /// The state of the other side is unknown.
+    /// The state of the server is unknown.
     #[error("{0}")]
     Unknown(UnknownCause),
 }
 
-impl Trouble {
-    /// A failure on our own side, before the request was sent. The text includes the causes, because the error itself
-    /// is not shown again.
-    pub(crate) fn own_side(error: impl std::error::Error) -> Trouble {
-        let mut said = error.to_string();
+impl ProbeError {
+    /// Creates an error for a local failure before the request was sent. The text includes the causes, because the
+    /// error itself is not shown again.
+    pub(crate) fn local(error: impl std::error::Error) -> ProbeError {
+        let mut message = error.to_string();
         let mut source = error.source();
         while let Some(error) = source {
-            said = format!("{said}: {error}");
+            message = format!("{message}: {error}");
             source = error.source();
         }
-        Trouble::Unknown(UnknownCause::LocalError(said))
+        ProbeError::Unknown(UnknownCause::LocalError(message))
     }
 }
 
-impl From<ProbeFailure> for Trouble {
-    fn from(failure: ProbeFailure) -> Trouble {
-        Trouble::Failed(failure)
+impl From<ProbeFailure> for ProbeError {
+    fn from(failure: ProbeFailure) -> ProbeError {
+        ProbeError::Failed(failure)
     }
 }
 
-impl From<Trouble> for ProbeOutcome {
-    fn from(trouble: Trouble) -> ProbeOutcome {
-        match trouble {
-            Trouble::Failed(failure) => ProbeOutcome::Unhealthy(failure),
-            Trouble::Unknown(why) => ProbeOutcome::Unknown(why),
+impl From<ProbeError> for ProbeOutcome {
+    fn from(error: ProbeError) -> ProbeOutcome {
+        match error {
+            ProbeError::Failed(failure) => ProbeOutcome::Unhealthy(failure),
+            ProbeError::Unknown(cause) => ProbeOutcome::Unknown(cause),
         }
     }
 }
 
-/// The beginning of a text from the server, on one line and without control characters, which could move a terminal's
-/// cursor. It has no backticks either, which mark defib's own commands.
-pub fn detail(text: &str) -> String {
-    let tame = |c: char| if c.is_control() { ' ' } else { c };
-    defib_base::sanitize::replace_backticks(&text.trim().chars().take(DETAIL_CHARS).map(tame).collect::<String>())
+/// Truncates text from the server to one line without control characters, which could move a terminal's cursor. Also
+/// replaces backticks, which mark defib's own commands.
+pub fn sanitize_detail(text: &str) -> String {
+    let blank_control = |c: char| if c.is_control() { ' ' } else { c };
+    defib_base::sanitize::replace_backticks(
+        &text.trim().chars().take(MAX_DETAIL_CHARS).map(blank_control).collect::<String>(),
+    )
 }

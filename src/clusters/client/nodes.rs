@@ -1,6 +1,6 @@
-//! The nodes of a cluster, as `kubectl get nodes -o wide` lists them.
+//! Lists the nodes of a cluster, like `kubectl get nodes -o wide`.
 //!
-//! The API server makes that table from its cache, without etcd. A row takes 200 bytes, the node's object 10,000.
+//! The API server builds the table from its cache, without etcd. A row takes 200 bytes, a Node object 10,000.
 
 use std::net::IpAddr;
 
@@ -9,88 +9,97 @@ use defib_engine::observation::ProbeFailure;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::kubernetes::Kubernetes;
-use super::{Trouble, detail};
+use super::kubernetes::ApiServerClient;
+use super::{ProbeError, sanitize_detail};
 
-const PATH: &str = "/api/v1/nodes?resourceVersion=0&includeObject=None";
-const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
-/// Enough for several times [`NODES_MAX`] rows. A larger list is a failure, and is never read in part.
-const BYTES_MAX: usize = 8 * 1024 * 1024;
+const NODES_PATH: &str = "/api/v1/nodes?resourceVersion=0&includeObject=None";
+const TABLE_MEDIA_TYPE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
+/// Enough for several times [`NODES_MAX`] rows. A larger list is a failure and is never read partially.
+const TABLE_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Kubernetes supports at most this many nodes.
 pub(crate) const NODES_MAX: usize = 5_000;
 
-/// What Kubernetes knows of a node.
+/// The details of a Node that the API server reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Node {
-    /// Its internal address.
+pub struct NodeDetails {
+    /// The node's internal IP address.
     pub address: Option<IpAddr>,
-    /// The version of its kubelet.
+    /// The kubelet version.
     pub version: Option<String>,
-    /// It takes no new pods: somebody works on it.
+    /// Whether the node is unschedulable, which indicates maintenance.
     pub cordoned: bool,
-    /// It has the role of a control plane.
+    /// Whether the node has the `control-plane` role.
     pub control_plane: bool,
 }
 
-/// One row of the table.
+/// One row of the node table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Listed {
-    /// The node's name.
+pub struct ListedNode {
     pub name: String,
-    /// Kubernetes calls it Ready.
+    /// Whether the node's status is Ready.
     pub ready: bool,
-    /// The rest.
-    pub node: Node,
+    pub details: NodeDetails,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Table {
-    column_definitions: Vec<Column>,
-    rows: Option<Vec<Row>>,
+struct NodeTable {
+    column_definitions: Vec<NodeTableColumn>,
+    rows: Option<Vec<NodeTableRow>>,
 }
 
 #[derive(Deserialize)]
-struct Column {
+struct NodeTableColumn {
     name: String,
 }
 
 #[derive(Deserialize)]
-struct Row {
+struct NodeTableRow {
     cells: Vec<Value>,
 }
 
-impl Kubernetes {
-    /// All nodes, over a connection of their own.
+impl ApiServerClient {
+    /// Lists all nodes, on a dedicated connection.
     ///
     /// # Errors
-    /// [`Trouble`]; `Unauthorized` if defib lacks the role.
-    pub async fn nodes(&self, until: AwakeInstant) -> Result<Vec<Listed>, Trouble> {
-        let answer = self.open(until).await?.reading(BYTES_MAX).get_as(PATH, TABLE, until).await?.authorized()?;
-        if answer.status != 200 {
-            return Err(answer.into_failure().into());
+    /// [`ProbeError`]; `Unauthorized` if defib lacks the role.
+    pub async fn list_nodes(&self, deadline: AwakeInstant) -> Result<Vec<ListedNode>, ProbeError> {
+        let response = self
+            .connect(deadline)
+            .await?
+            .with_body_limit(TABLE_BYTES_MAX)
+            .get_with_accept(NODES_PATH, TABLE_MEDIA_TYPE, deadline)
+            .await?
+            .check_authorized()?;
+        if response.status != 200 {
+            return Err(response.into_failure().into());
         }
-        read(&answer.body).ok_or_else(|| ProbeFailure::Malformed("no table of nodes".to_owned()).into())
+        parse_node_table(&response.body).ok_or_else(|| ProbeFailure::Malformed("no table of nodes".to_owned()).into())
     }
 }
 
-fn read(body: &str) -> Option<Vec<Listed>> {
-    let table: Table = serde_json::from_str(body).ok()?;
+fn parse_node_table(body: &str) -> Option<Vec<ListedNode>> {
+    let table: NodeTable = serde_json::from_str(body).ok()?;
     let column = |name: &str| table.column_definitions.iter().position(|column| column.name == name);
     let (name, status) = (column("Name")?, column("Status")?);
     let (roles, version, address) = (column("Roles"), column("Version"), column("Internal-IP"));
-    let listed = |row: &Row| {
-        let cell = |at: Option<usize>| row.cells.get(at?)?.as_str();
-        let has = |at, word: &str| cell(at).is_some_and(|words| words.split(',').any(|one| one == word));
-        let node = Node {
+    let parse_row = |row: &NodeTableRow| {
+        let cell = |index: Option<usize>| row.cells.get(index?)?.as_str();
+        let cell_contains =
+            |index, value: &str| cell(index).is_some_and(|values| values.split(',').any(|item| item == value));
+        let details = NodeDetails {
             address: cell(address).and_then(|address| address.parse().ok()),
-            version: cell(version).map(detail).filter(|version| !version.is_empty()),
-            cordoned: has(Some(status), "SchedulingDisabled"),
-            control_plane: has(roles, "control-plane"),
+            version: cell(version).map(sanitize_detail).filter(|version| !version.is_empty()),
+            cordoned: cell_contains(Some(status), "SchedulingDisabled"),
+            control_plane: cell_contains(roles, "control-plane"),
         };
-        Some(Listed { name: detail(cell(Some(name))?), ready: has(Some(status), "Ready"), node })
+        Some(ListedNode {
+            name: sanitize_detail(cell(Some(name))?),
+            ready: cell_contains(Some(status), "Ready"),
+            details,
+        })
     };
-    table.rows.iter().flatten().map(listed).collect()
+    table.rows.iter().flatten().map(parse_row).collect()
 }
 
 #[cfg(test)]
@@ -98,23 +107,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_columns_are_found_by_their_names_and_anything_else_is_no_table() {
+    fn finds_columns_by_name_and_rejects_non_tables() {
         let table = r#"{"kind":"Table","columnDefinitions":[{"name":"Name"},{"name":"Status"},{"name":"Roles"},
             {"name":"Age"},{"name":"Version"},{"name":"Internal-IP"}],"rows":[
             {"cells":["cp1","Ready","control-plane,etcd","9d","v1.34.4","192.0.2.1"],"object":null},
             {"cells":["w1","NotReady,SchedulingDisabled","<none>","9d","","<none>"],"object":null}]}"#;
         let (address, version) = (Some([192, 0, 2, 1].into()), Some("v1.34.4".to_owned()));
-        let first = Node { address, version, cordoned: false, control_plane: true };
-        let second = Node { cordoned: true, ..Node::default() };
-        let listed = |name: &str, ready, node| Listed { name: name.to_owned(), ready, node };
-        assert_eq!(read(table), Some(vec![listed("cp1", true, first), listed("w1", false, second)]));
+        let first = NodeDetails { address, version, cordoned: false, control_plane: true };
+        let second = NodeDetails { cordoned: true, ..NodeDetails::default() };
+        let listed = |name: &str, ready, details| ListedNode { name: name.to_owned(), ready, details };
+        assert_eq!(parse_node_table(table), Some(vec![listed("cp1", true, first), listed("w1", false, second)]));
         let rows = vec![r#"{"cells":["w","NotReady"]}"#; 7_000].join(",");
         let large = format!(r#"{{"columnDefinitions":[{{"name":"Name"}},{{"name":"Status"}}],"rows":[{rows}]}}"#);
-        assert_eq!(read(&large).map(|nodes| nodes.len()), Some(7_000), "no row is dropped");
+        assert_eq!(parse_node_table(&large).map(|nodes| nodes.len()), Some(7_000), "no row is dropped");
         let empty = r#"{"columnDefinitions":[{"name":"Name"},{"name":"Status"}],"rows":null}"#;
-        assert_eq!(read(empty), Some(Vec::new()));
-        for other in ["", "ok", r#"{"kind":"NodeList","items":[]}"#, &empty.replace("null", r#"[{"cells":[1]}]"#)] {
-            assert_eq!(read(other), None, "{other}");
+        assert_eq!(parse_node_table(empty), Some(Vec::new()));
+        for invalid in ["", "ok", r#"{"kind":"NodeList","items":[]}"#, &empty.replace("null", r#"[{"cells":[1]}]"#)] {
+            assert_eq!(parse_node_table(invalid), None, "{invalid}");
         }
     }
 }

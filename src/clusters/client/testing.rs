@@ -1,4 +1,4 @@
-//! Servers on loopback for the tests of the clients, and the certificates for them.
+//! Loopback servers and certificates for the client tests.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -17,67 +17,67 @@ use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// A CA, made for one test.
-pub(crate) struct Authority {
+/// A CA generated for one test.
+pub(crate) struct TestCa {
     issuer: Issuer<'static, KeyPair>,
     pub(crate) pem: String,
 }
 
-impl Authority {
-    pub(crate) fn new() -> Authority {
+impl TestCa {
+    pub(crate) fn new() -> TestCa {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         let pem = params.self_signed(&key).unwrap().pem();
-        Authority { issuer: Issuer::new(params, key), pem }
+        TestCa { issuer: Issuer::new(params, key), pem }
     }
 
-    /// A certificate and its key in PEM, for an address, valid until the end of a year.
+    /// Issues a PEM certificate and key for `address`, valid until the end of `until_year`.
     pub(crate) fn issue(&self, address: IpAddr, until_year: i32) -> (String, String) {
-        self.issue_for(address, until_year, &rcgen::PKCS_ECDSA_P256_SHA256)
+        self.issue_with_algorithm(address, until_year, &rcgen::PKCS_ECDSA_P256_SHA256)
     }
 
-    /// The same with a key of another kind.
-    pub(crate) fn issue_for(
+    /// Like `issue`, with the given key algorithm.
+    pub(crate) fn issue_with_algorithm(
         &self,
         address: IpAddr,
         until_year: i32,
-        kind: &'static rcgen::SignatureAlgorithm,
+        algorithm: &'static rcgen::SignatureAlgorithm,
     ) -> (String, String) {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.subject_alt_names = vec![SanType::IpAddress(address)];
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
         params.not_after = rcgen::date_time_ymd(until_year, 12, 31);
-        let key = KeyPair::generate_for(kind).unwrap();
+        let key = KeyPair::generate_for(algorithm).unwrap();
         (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
     }
 
-    /// A certificate and its key in PEM, for these names and addresses.
-    pub(crate) fn issue_named(&self, names: &[&str], not_after: Option<std::time::SystemTime>) -> (String, String) {
+    /// Issues a PEM certificate and key for these host names and addresses.
+    pub(crate) fn issue_for_names(&self, names: &[&str], not_after: Option<std::time::SystemTime>) -> (String, String) {
         let mut params = CertificateParams::new(Vec::from_iter(names.iter().map(ToString::to_string))).unwrap();
         params.not_after = not_after.map_or(params.not_after, Into::into);
         let key = KeyPair::generate().unwrap();
         (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
     }
 
-    /// A client's credential in files.
-    pub(crate) fn credential(&self, folder: &Path) -> PemFilePaths {
+    /// Writes a client credential to files in `directory`.
+    pub(crate) fn write_credential(&self, directory: &Path) -> PemFilePaths {
         let (certificate, key) = self.issue(LOOPBACK, 2100);
         PemFilePaths {
-            ca: written(folder, "ca.crt", &self.pem),
-            certificate: written(folder, "client.crt", &certificate),
-            key: written(folder, "client.key", &key),
+            ca: write_file(directory, "ca.crt", &self.pem),
+            certificate: write_file(directory, "client.crt", &certificate),
+            key: write_file(directory, "client.key", &key),
         }
     }
 
-    /// The TLS side of a server with the certificate for `address`, only for clients of this CA.
-    pub(crate) fn server(&self, address: IpAddr, until_year: i32) -> TlsAcceptor {
+    /// Returns a TLS acceptor with a certificate for `address` that accepts only clients of this CA.
+    pub(crate) fn mtls_acceptor(&self, address: IpAddr, until_year: i32) -> TlsAcceptor {
         let (certificate, key) = self.issue(address, until_year);
-        let mut clients = RootCertStore::empty();
-        clients.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
+        let mut client_roots = RootCertStore::empty();
+        client_roots.add(CertificateDer::from_pem_slice(self.pem.as_bytes()).unwrap()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(clients), Arc::clone(&provider)).build().unwrap();
+            WebPkiClientVerifier::builder_with_provider(Arc::new(client_roots), Arc::clone(&provider)).build().unwrap();
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -92,8 +92,9 @@ impl Authority {
     }
 }
 
-/// The TLS side of a server that shows this certificate, and asks for none. The key may belong to another certificate.
-pub(crate) fn serving((certificate, key): &(String, String)) -> TlsAcceptor {
+/// Returns a TLS acceptor that presents this certificate and requests no client certificate. The key need not match the
+/// certificate.
+pub(crate) fn tls_acceptor((certificate, key): &(String, String)) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
@@ -105,24 +106,24 @@ pub(crate) fn serving((certificate, key): &(String, String)) -> TlsAcceptor {
 /// The address of the tests' servers.
 pub(crate) const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Writes a file and gives its path.
-pub(crate) fn written(folder: &Path, name: &str, text: &str) -> PathBuf {
-    let file = folder.join(name);
+/// Writes a file and returns its path.
+pub(crate) fn write_file(directory: &Path, name: &str, text: &str) -> PathBuf {
+    let file = directory.join(name);
     defib_base::private_files::write_atomic(&file, text).unwrap();
     file
 }
 
-/// A server that ends when this value is dropped.
-pub(crate) struct Server {
+/// A test server that stops when dropped.
+pub(crate) struct LoopbackServer {
     pub(crate) address: SocketAddr,
     task: JoinHandle<()>,
 }
 
-impl Server {
+impl LoopbackServer {
     /// Passes every connection to `serve`, one after the other.
     pub(crate) async fn tcp<F: Future<Output = ()> + Send>(
         serve: impl Fn(TcpStream) -> F + Send + Sync + 'static,
-    ) -> Server {
+    ) -> LoopbackServer {
         let listener = TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let task = tokio::spawn(async move {
@@ -130,16 +131,16 @@ impl Server {
                 serve(stream).await;
             }
         });
-        Server { address, task }
+        LoopbackServer { address, task }
     }
 
-    /// The same behind TLS. A connection whose handshake fails is dropped.
+    /// Like `tcp`, behind TLS. Drops connections whose handshake fails.
     pub(crate) async fn tls<F: Future<Output = ()> + Send>(
         acceptor: TlsAcceptor,
         serve: impl Fn(TlsStream<TcpStream>) -> F + Send + Sync + 'static,
-    ) -> Server {
+    ) -> LoopbackServer {
         let serve = Arc::new(serve);
-        Server::tcp(move |stream| {
+        LoopbackServer::tcp(move |stream| {
             let (acceptor, serve) = (acceptor.clone(), Arc::clone(&serve));
             async move {
                 if let Ok(stream) = acceptor.accept(stream).await {
@@ -151,7 +152,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for LoopbackServer {
     fn drop(&mut self) {
         self.task.abort();
     }

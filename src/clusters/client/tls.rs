@@ -1,11 +1,11 @@
-//! defib's own credentials.
+//! Loads defib's TLS client credentials.
 //!
-//! [`Files`] turns PEM files into a `ClientConfig`. It reads them again when they change on disk, so a rotated
-//! certificate needs no restart. defib verifies the server by its IP address against the one CA that the operator
-//! named, never against the CAs of the system. Every error names its file, and the solution if there is one.
+//! [`PemCredentialLoader`] builds a `ClientConfig` from PEM files and reloads them when they change on disk, so a
+//! rotated certificate needs no restart. Servers are verified by IP address against the configured CA only, never
+//! against the system roots. Every error names its file and, if possible, the fix.
 //!
-//! `part` reads the files. `identity` finds the certificate and key that belong together. `judged` makes a
-//! verifier from a rule. `words` describes rustls's errors about the server.
+//! `part` reads the files. `identity` matches a certificate with its key. `judged` builds a verifier from a closure.
+//! `words` describes rustls errors about the server.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,93 +19,80 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
 
-use super::kept::{Access, Holds, Source};
-use super::{Trouble, certificate};
-use identity::Misfit;
+use super::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
+use super::{ProbeError, certificate};
+use key_pair::KeyPairError;
 
-mod identity;
-pub(crate) mod judged;
-mod part;
-mod words;
+pub(crate) mod custom_verifier;
+mod errors;
+mod key_pair;
+mod pem_source;
 
-pub use part::Part;
-pub use words::{behind, classify, refuses_us};
-pub(crate) use words::{refuses_us_in_words, unlisted};
+pub use errors::{as_rustls_error, classify_tls_error, client_rejection};
+pub(crate) use errors::{client_rejection_from_message, unpinned_certificate_error};
+pub use pem_source::PemSource;
 
-/// The limit of a PEM file's size.
-const BYTES_MAX: u64 = 1024 * 1024;
+/// Maximum size of a PEM file.
+const PEM_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Why there is no usable credential. The problem is always on defib's side.
+/// Why a TLS credential is unusable. The problem is always local to defib.
 #[derive(Debug, thiserror::Error)]
-pub enum TlsError {
-    /// The file is missing, or may not be read.
+pub enum TlsCredentialError {
+    /// The file is missing or not readable.
     #[error("cannot read {}", .file.display())]
-    Read {
-        /// Which file.
-        file: PathBuf,
-        /// Why.
-        source: std::io::Error,
-    },
+    Read { file: PathBuf, source: std::io::Error },
     /// The file is larger than any such file should be.
-    #[error("{} is larger than {} KiB", .0.display(), BYTES_MAX / 1024)]
+    #[error("{} is larger than {} KiB", .0.display(), PEM_BYTES_MAX / 1024)]
     TooLarge(PathBuf),
-    /// The file has no block of PEM.
+    /// The file has no PEM block.
     #[error("{} is not PEM", .0.display())]
     NotPem(PathBuf),
     /// The file is in binary form (DER) instead of PEM.
     #[error("{} is binary, not PEM: openssl x509, pkey (both with -inform der) or pkcs12 -nodes makes PEM of it", .0.display())]
     Binary(PathBuf),
-    /// A block of PEM is cut off or garbled, or SOPS encrypted the text.
+    /// A PEM block is truncated or corrupt, or the text is encrypted with SOPS.
     #[error("{} holds broken PEM", .file.display())]
-    Broken {
-        /// Which file.
-        file: PathBuf,
-        /// Why.
-        source: PemError,
-    },
+    MalformedPem { file: PathBuf, source: PemError },
     /// The PEM lacks the certificate or the key.
-    #[error("{} holds no {what}, only {holds}", .file.display())]
-    Without {
-        /// Which file.
+    #[error("{} holds no {expected}, only {found}", .file.display())]
+    MissingBlock {
         file: PathBuf,
         /// `certificate` or `private key`.
-        what: &'static str,
-        /// The labels of the blocks that it has instead.
-        holds: String,
+        expected: &'static str,
+        /// The labels of the blocks that the file has instead.
+        found: String,
     },
-    /// A block has the label of a certificate, and its content is none.
+    /// A block is labelled as a certificate but cannot be parsed as one.
     #[error("{} holds a certificate that cannot be understood", .0.display())]
     BadCertificate(PathBuf),
-    /// Our certificate has expired.
-    #[error("the certificate in {} expired at {}", .file.display(), humantime::format_rfc3339_seconds(*.at))]
+    /// The client certificate has expired.
+    #[error("the certificate in {} expired at {}", .file.display(), humantime::format_rfc3339_seconds(*.not_after))]
     Expired {
-        /// Which file.
         file: PathBuf,
-        /// Since when.
-        at: SystemTime,
+        /// The expiry time.
+        not_after: SystemTime,
     },
-    /// Our certificate is not valid yet: it was made for later, or the clock of this machine is behind.
-    #[error("the certificate in {} is valid from {} only; is this machine's clock right?", .file.display(), humantime::format_rfc3339_seconds(*.from))]
-    NotYet {
-        /// Which file.
+    /// The client certificate is not valid yet: its validity starts later, or the local clock is behind.
+    #[error("the certificate in {} is valid from {} only; is this machine's clock right?", .file.display(), humantime::format_rfc3339_seconds(*.not_before))]
+    NotYetValid {
         file: PathBuf,
-        /// From when.
-        from: SystemTime,
+        /// The start of the validity period.
+        not_before: SystemTime,
     },
     /// The key needs a passphrase.
     #[error("the key in {file} is encrypted, and nobody is there to type its passphrase: openssl pkey -in {file} -out NEW writes it in the clear", file = .0.display())]
-    Encrypted(PathBuf),
-    /// The key is of a kind that defib cannot use.
-    #[error("{} holds {what}; defib uses P-256, P-384, Ed25519, and RSA of 2048 to 4096 bits: have a certificate made for one of these", .file.display())]
-    Useless {
+    EncryptedKey(PathBuf),
+    /// The key type is not supported.
+    #[error("{} holds {key_type}; defib uses P-256, P-384, Ed25519, and RSA of 2048 to 4096 bits: have a certificate made for one of these", .file.display())]
+    UnsupportedKey {
         /// The key's file.
         file: PathBuf,
-        /// The kind of the key, with its article.
-        what: String,
+        /// The key type, with its indefinite article.
+        key_type: String,
     },
-    /// The certificate and the key do not belong together.
+    /// The key does not match the certificate.
     #[error("the key in {} does not serve the certificate in {}: they were not made together", .key.display(), .certificate.display())]
-    Pair {
+    KeyMismatch {
         /// The certificate's file.
         certificate: PathBuf,
         /// The key's file.
@@ -116,238 +103,250 @@ pub enum TlsError {
     Provider,
 }
 
-/// A client certificate, its key and the CA of the server: from files that may change, or from memory.
-pub struct Files {
-    /// The CA, our certificate, its key.
-    parts: [Part; 3],
-    made: Mutex<Option<Made>>,
+/// A client certificate, its key and the server's CA, from files that may change or from memory.
+pub struct PemCredentialLoader {
+    /// The CA, the client certificate and its key, in this order.
+    sources: [PemSource; 3],
+    loaded: Mutex<Option<LoadedCredential>>,
 }
 
-impl Source for Files {
-    fn read(&self) -> Result<Access, Trouble> {
-        self.client_config().map(Access::from).map_err(Trouble::own_side)
+impl CredentialSource for PemCredentialLoader {
+    fn read(&self) -> Result<ClientAuth, ProbeError> {
+        self.client_config().map(ClientAuth::from).map_err(ProbeError::local)
     }
 
-    fn holds(&self) -> Holds {
-        Files::holds(self)
+    fn metadata(&self) -> CredentialMetadata {
+        PemCredentialLoader::metadata(self)
     }
 }
 
-struct Made {
-    stamps: Stamps,
+struct LoadedCredential {
+    stamps: FileStamps,
     config: Arc<ClientConfig>,
     validity: Option<(SystemTime, SystemTime)>,
     groups: Vec<String>,
-    /// Until when the last of the CAs is valid.
-    authority_until: Option<SystemTime>,
+    /// The latest expiry time among the CAs.
+    ca_not_after: Option<SystemTime>,
 }
 
-/// Modification time and length of each file; none for a part in memory. When one of them differs, all files are read
-/// again.
-type Stamps = [Option<defib_base::file::FileStamp>; 3];
+/// The modification time and length of each file; `None` for an in-memory source. If any of them changes, all files are
+/// reloaded.
+type FileStamps = [Option<defib_base::file::FileStamp>; 3];
 
-/// A certificate and its key, such as those of a CA, which signs others.
+/// Loads a certificate and its key, such as those of a signing CA.
 ///
 /// # Errors
-/// [`TlsError`]: they cannot be read, or do not belong together.
-pub fn certified(certificate: Part, key: Part) -> Result<CertifiedKey, TlsError> {
+/// [`TlsCredentialError`] if they cannot be read or do not match.
+pub fn load_certified_key(certificate: PemSource, key: PemSource) -> Result<CertifiedKey, TlsCredentialError> {
     let (chain, blocks) = (certificate.certificates()?, key.blocks()?);
-    pair(chain, blocks, &certificate, &key)
+    build_certified_key(chain, blocks, &certificate, &key)
 }
 
-/// The verifier of servers with certificates from these CAs, and until when the last of the CAs is valid.
+/// Returns a verifier that trusts these CAs, and the latest expiry time among them.
 ///
 /// # Errors
-/// [`TlsError`]: they cannot be read.
-pub(crate) fn trusting(authorities: &Part) -> Result<(Arc<dyn ServerCertVerifier>, Option<SystemTime>), TlsError> {
-    let bad = || TlsError::BadCertificate(authorities.place().clone());
-    let all = authorities.certificates()?;
-    let until = all.iter().filter_map(|one| certificate::not_after(one)).max();
+/// [`TlsCredentialError`] if the CAs cannot be read.
+pub(crate) fn load_verifier(
+    ca_source: &PemSource,
+) -> Result<(Arc<dyn ServerCertVerifier>, Option<SystemTime>), TlsCredentialError> {
+    let bad_certificate = || TlsCredentialError::BadCertificate(ca_source.path().clone());
+    let ca_certs = ca_source.certificates()?;
+    let not_after = ca_certs.iter().filter_map(|ca| certificate::not_after(ca)).max();
     let mut roots = RootCertStore::empty();
-    all.iter().try_for_each(|one| roots.add(one.clone())).map_err(|_| bad())?;
-    Ok((verifier(roots, all).ok_or_else(bad)?, until))
+    ca_certs.iter().try_for_each(|ca| roots.add(ca.clone())).map_err(|_| bad_certificate())?;
+    Ok((build_verifier(roots, ca_certs).ok_or_else(bad_certificate)?, not_after))
 }
 
-/// TLS without a client certificate, for servers from any CA of a large file. A CA that rustls cannot read is left
-/// out. `None`: no CA is left.
-pub fn for_the_web(authorities: Vec<CertificateDer<'static>>) -> Option<Arc<ClientConfig>> {
+/// Builds a configuration without a client certificate that trusts a large CA bundle. Skips CAs that rustls cannot
+/// parse, and returns `None` if none is left.
+pub fn web_client_config(ca_certs: Vec<CertificateDer<'static>>) -> Option<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities.iter().cloned());
-    anonymous(verifier(roots, authorities)?).ok()
+    roots.add_parsable_certificates(ca_certs.iter().cloned());
+    anonymous_client_config(build_verifier(roots, ca_certs)?).ok()
 }
 
-/// `None`: there are no `roots`.
-fn verifier(roots: RootCertStore, authorities: Vec<CertificateDer<'static>>) -> Option<Arc<dyn ServerCertVerifier>> {
+/// Returns `None` if `roots` is empty.
+fn build_verifier(roots: RootCertStore, ca_certs: Vec<CertificateDer<'static>>) -> Option<Arc<dyn ServerCertVerifier>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().ok()?;
-    Some(judged::by(move |leaf, intermediates, name, now| {
-        if authorities.contains(leaf) && certificate::is_authority(leaf) {
-            return is_current(leaf, now);
+    Some(custom_verifier::from_fn(move |leaf, intermediates, name, now| {
+        if ca_certs.contains(leaf) && certificate::is_ca(leaf) {
+            return check_validity_period(leaf, now);
         }
         let verified = verifier.verify_server_cert(leaf, intermediates, name, &[], now);
-        verified.map(drop).map_err(|error| words::with_authority(error, intermediates.last().unwrap_or(leaf)))
+        verified.map(drop).map_err(|error| errors::with_ca_name(error, intermediates.last().unwrap_or(leaf)))
     }))
 }
 
-/// Judges a server that shows the very certificate which the operator named as its CA. `openssl req -x509` makes such a
-/// certificate, and rustls refuses a CA in the place of a server. The owner of its key could sign a certificate for any
-/// name, so only the dates are checked.
-fn is_current(leaf: &CertificateDer<'_>, now: UnixTime) -> Result<(), rustls::Error> {
+/// Verifies a server that presents the configured CA certificate itself. `openssl req -x509` creates such a
+/// certificate, and rustls rejects a CA certificate as a leaf. The holder of its key could sign a certificate for any
+/// name, so only the validity period is checked.
+fn check_validity_period(leaf: &CertificateDer<'_>, now: UnixTime) -> Result<(), rustls::Error> {
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
     match certificate::validity(leaf).ok_or(CertificateError::BadEncoding)? {
-        (from, _) if now < from => Err(CertificateError::NotValidYet.into()),
-        (_, until) if now > until => Err(CertificateError::Expired.into()),
+        (not_before, _) if now < not_before => Err(CertificateError::NotValidYet.into()),
+        (_, not_after) if now > not_after => Err(CertificateError::Expired.into()),
         _ => Ok(()),
     }
 }
 
-/// TLS without a client certificate, with servers that `verifier` accepts.
+/// Builds a configuration without a client certificate that accepts the servers which `verifier` accepts.
 ///
 /// # Errors
-/// [`TlsError::Provider`].
-pub(crate) fn anonymous(verifier: Arc<dyn ServerCertVerifier>) -> Result<Arc<ClientConfig>, TlsError> {
-    let mut config = verified_by(verifier)?.with_no_client_auth();
+/// [`TlsCredentialError::Provider`].
+pub(crate) fn anonymous_client_config(
+    verifier: Arc<dyn ServerCertVerifier>,
+) -> Result<Arc<ClientConfig>, TlsCredentialError> {
+    let mut config = config_builder(verifier)?.with_no_client_auth();
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))
 }
 
-fn verified_by(
+fn config_builder(
     verifier: Arc<dyn ServerCertVerifier>,
-) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsCredentialError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    Ok(builder.map_err(|_| TlsError::Provider)?.dangerous().with_custom_certificate_verifier(verifier))
+    Ok(builder.map_err(|_| TlsCredentialError::Provider)?.dangerous().with_custom_certificate_verifier(verifier))
 }
 
-/// Our certificate, moved before any others in its file, and its key.
-fn pair(
+/// Matches the key with its certificate, and moves that certificate to the front of the chain.
+fn build_certified_key(
     chain: Vec<CertificateDer<'static>>,
     blocks: Vec<PemBlock>,
-    certificate: &Part,
-    key: &Part,
-) -> Result<CertifiedKey, TlsError> {
-    let (certificate, key, holds) = (certificate.place().clone(), key.place().clone(), pem::join_labels(&blocks));
-    identity::pair(chain, blocks).map_err(|misfit| match misfit {
-        Misfit::NoKey => TlsError::Without { file: key, what: "private key", holds },
-        Misfit::Encrypted => TlsError::Encrypted(key),
-        Misfit::Useless(what) => TlsError::Useless { file: key, what },
-        Misfit::Strangers => TlsError::Pair { certificate, key },
+    certificate: &PemSource,
+    key: &PemSource,
+) -> Result<CertifiedKey, TlsCredentialError> {
+    let (certificate, key, found) = (certificate.path().clone(), key.path().clone(), pem::join_labels(&blocks));
+    key_pair::match_key_pair(chain, blocks).map_err(|error| match error {
+        KeyPairError::NoKey => TlsCredentialError::MissingBlock { file: key, expected: "private key", found },
+        KeyPairError::Encrypted => TlsCredentialError::EncryptedKey(key),
+        KeyPairError::Unsupported(key_type) => TlsCredentialError::UnsupportedKey { file: key, key_type },
+        KeyPairError::Mismatch => TlsCredentialError::KeyMismatch { certificate, key },
     })
 }
 
-impl std::fmt::Debug for Files {
+impl std::fmt::Debug for PemCredentialLoader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Never the key.
-        f.debug_tuple("Files").field(&self.place(1)).finish()
+        // Never print the key.
+        f.debug_tuple("Files").field(&self.source_path(1)).finish()
     }
 }
 
-impl Files {
-    /// A credential in three PEM files. Nothing is opened yet.
+impl PemCredentialLoader {
+    /// Creates a credential from three PEM files, without opening them.
     #[must_use]
-    pub fn new(credential: &PemFilePaths) -> Files {
+    pub fn new(credential: &PemFilePaths) -> PemCredentialLoader {
         let PemFilePaths { ca, certificate, key } = credential;
-        Files::of([ca, certificate, key].map(|file| Part::File(file.clone())))
+        PemCredentialLoader::from_sources([ca, certificate, key].map(|file| PemSource::File(file.clone())))
     }
 
-    /// A credential from PEM texts that were found in `origin`. Errors name this file.
+    /// Creates a credential from PEM texts found in `origin`. Errors name that file.
     #[must_use]
-    pub fn from_pem(origin: impl Into<PathBuf>, ca: Vec<u8>, certificate: Vec<u8>, key: Vec<u8>) -> Files {
+    pub fn from_pem(
+        origin: impl Into<PathBuf>,
+        ca: Vec<u8>,
+        certificate: Vec<u8>,
+        key: Vec<u8>,
+    ) -> PemCredentialLoader {
         let origin = origin.into();
-        Files::of([ca, certificate, key].map(|text| Part::Text(origin.clone(), text)))
+        PemCredentialLoader::from_sources([ca, certificate, key].map(|text| PemSource::Inline(origin.clone(), text)))
     }
 
-    /// A credential from a CA, our certificate and its key.
+    /// Creates a credential from the CA, the client certificate and its key.
     #[must_use]
-    pub fn of(parts: [Part; 3]) -> Files {
-        Files { parts, made: Mutex::default() }
+    pub fn from_sources(sources: [PemSource; 3]) -> PemCredentialLoader {
+        PemCredentialLoader { sources, loaded: Mutex::default() }
     }
 
-    /// The configuration for one connection. It has no ALPN. It has no session resumption, so that each handshake shows
-    /// the server's current certificate. The files are read again when one of them changed.
+    /// Returns the configuration for one connection, reloading the files if any has changed. ALPN is not set. Session
+    /// resumption is disabled, so that each handshake shows the server's current certificate.
     ///
     /// # Errors
-    /// [`TlsError`]: a problem on our side, at every call until it is corrected.
-    pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsError> {
+    /// [`TlsCredentialError`] on every call until the local problem is fixed.
+    pub fn client_config(&self) -> Result<Arc<ClientConfig>, TlsCredentialError> {
         let stamps = self.stamps()?;
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        if made.as_ref().is_none_or(|made| made.stamps != stamps) {
-            *made = None;
-            *made = Some(self.make(stamps)?);
+        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        if loaded.as_ref().is_none_or(|loaded| loaded.stamps != stamps) {
+            *loaded = None;
+            *loaded = Some(self.load(stamps)?);
         }
-        let Some(made) = made.as_ref() else { return Err(TlsError::NotPem(self.place(1))) };
-        match made.validity {
-            Some((_, at)) if at < SystemTime::now() => Err(TlsError::Expired { file: self.place(1), at }),
-            _ => Ok(Arc::clone(&made.config)),
+        let Some(loaded) = loaded.as_ref() else { return Err(TlsCredentialError::NotPem(self.source_path(1))) };
+        match loaded.validity {
+            Some((_, not_after)) if not_after < SystemTime::now() => {
+                Err(TlsCredentialError::Expired { file: self.source_path(1), not_after })
+            }
+            _ => Ok(Arc::clone(&loaded.config)),
         }
     }
 
-    /// The details of the certificate that was read last.
+    /// Returns the metadata of the most recently loaded certificate.
     #[must_use]
-    pub fn holds(&self) -> Holds {
-        let made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
-        let made = made.as_ref();
-        let validity = made.and_then(|made| made.validity);
-        Holds {
-            not_after: validity.map(|(_, until)| until),
-            lifetime: validity.and_then(|(from, until)| until.duration_since(from).ok()),
-            groups: made.map(|made| made.groups.clone()).unwrap_or_default(),
+    pub fn metadata(&self) -> CredentialMetadata {
+        let loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let loaded = loaded.as_ref();
+        let validity = loaded.and_then(|loaded| loaded.validity);
+        CredentialMetadata {
+            not_after: validity.map(|(_, not_after)| not_after),
+            lifetime: validity.and_then(|(not_before, not_after)| not_after.duration_since(not_before).ok()),
+            groups: loaded.map(|loaded| loaded.groups.clone()).unwrap_or_default(),
             endpoints: Vec::new(),
-            files: Some((self.place(1), self.place(0))),
-            authority_not_after: made.and_then(|made| made.authority_until),
+            files: Some((self.source_path(1), self.source_path(0))),
+            ca_not_after: loaded.and_then(|loaded| loaded.ca_not_after),
         }
     }
 
     fn validity(&self) -> Option<(SystemTime, SystemTime)> {
-        self.made.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.validity
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner).as_ref()?.validity
     }
 
-    /// An error if the certificate that was read last is not valid yet. defib uses it all the same, so that a clock
-    /// that is a little behind does no harm. Servers may refuse it.
+    /// Returns an error if the most recently loaded certificate is not valid yet. defib still uses it, so that a
+    /// slightly slow clock does no harm, but servers may reject it.
     #[must_use]
-    pub fn not_yet(&self) -> Option<TlsError> {
-        let (from, _) = self.validity()?;
-        (from > SystemTime::now()).then(|| TlsError::NotYet { file: self.place(1), from })
+    pub fn not_yet_valid_error(&self) -> Option<TlsCredentialError> {
+        let (not_before, _) = self.validity()?;
+        (not_before > SystemTime::now())
+            .then(|| TlsCredentialError::NotYetValid { file: self.source_path(1), not_before })
     }
 
-    /// All current problems of the credential, each with its file. Empty if it can be used.
+    /// Returns all current problems of the credential, each with its file. Empty if it is usable.
     #[must_use]
-    pub fn faults(&self) -> Vec<TlsError> {
-        let [authority, certificate, key] = &self.parts;
-        let mut faults: Vec<TlsError> = authority.certificates().err().into_iter().collect();
-        let chain = certificate.certificates().map_err(|fault| faults.push(fault)).unwrap_or_default();
-        let known = !chain.is_empty();
-        match key.blocks().and_then(|blocks| pair(chain, blocks, certificate, key)) {
+    pub fn validate(&self) -> Vec<TlsCredentialError> {
+        let [ca, certificate, key] = &self.sources;
+        let mut errors: Vec<TlsCredentialError> = ca.certificates().err().into_iter().collect();
+        let chain = certificate.certificates().map_err(|error| errors.push(error)).unwrap_or_default();
+        let has_certificate = !chain.is_empty();
+        match key.blocks().and_then(|blocks| build_certified_key(chain, blocks, certificate, key)) {
             // Without a certificate it is not known whether the key fits.
-            Err(TlsError::Pair { .. }) if !known => {}
-            pair => faults.extend(pair.err()),
+            Err(TlsCredentialError::KeyMismatch { .. }) if !has_certificate => {}
+            result => errors.extend(result.err()),
         }
-        if faults.is_empty() {
-            faults.extend(self.client_config().err());
-            faults.extend(self.not_yet());
+        if errors.is_empty() {
+            errors.extend(self.client_config().err());
+            errors.extend(self.not_yet_valid_error());
         }
-        faults
+        errors
     }
 
-    fn place(&self, part: usize) -> PathBuf {
-        self.parts[part].place().clone()
+    fn source_path(&self, index: usize) -> PathBuf {
+        self.sources[index].path().clone()
     }
 
-    fn stamps(&self) -> Result<Stamps, TlsError> {
-        let [authority, certificate, key] = &self.parts;
-        Ok([authority.stamp()?, certificate.stamp()?, key.stamp()?])
+    fn stamps(&self) -> Result<FileStamps, TlsCredentialError> {
+        let [ca, certificate, key] = &self.sources;
+        Ok([ca.stamp()?, certificate.stamp()?, key.stamp()?])
     }
 
-    fn make(&self, stamps: Stamps) -> Result<Made, TlsError> {
-        let [authority, certificate, key] = &self.parts;
-        let (verifier, authority_until) = trusting(authority)?;
-        let pair = pair(certificate.certificates()?, key.blocks()?, certificate, key)?;
-        let validity = pair.cert.first().and_then(|leaf| certificate::validity(leaf));
-        let groups = pair.cert.first().map(|leaf| certificate::organizations(leaf)).unwrap_or_default();
-        let resolver = Arc::new(SingleCertAndKey::from(pair));
-        let mut config = verified_by(verifier)?.with_client_cert_resolver(resolver);
+    fn load(&self, stamps: FileStamps) -> Result<LoadedCredential, TlsCredentialError> {
+        let [ca, certificate, key] = &self.sources;
+        let (verifier, ca_not_after) = load_verifier(ca)?;
+        let certified_key = build_certified_key(certificate.certificates()?, key.blocks()?, certificate, key)?;
+        let validity = certified_key.cert.first().and_then(|leaf| certificate::validity(leaf));
+        let groups = certified_key.cert.first().map(|leaf| certificate::organizations(leaf)).unwrap_or_default();
+        let resolver = Arc::new(SingleCertAndKey::from(certified_key));
+        let mut config = config_builder(verifier)?.with_client_cert_resolver(resolver);
         config.resumption = Resumption::disabled();
-        Ok(Made { stamps, config: Arc::new(config), validity, groups, authority_until })
+        Ok(LoadedCredential { stamps, config: Arc::new(config), validity, groups, ca_not_after })
     }
 }
 

@@ -1,6 +1,6 @@
-//! Saves what the node's machine reports before defib changes it: services, containers, the end of the kubelet's log,
-//! and the ends of the logs of static pods' dead containers. This is harmless, has limits, and runs beside the
-//! recovery, which does not wait for it.
+//! Saves the state of a node's machine before defib changes it: services, containers, and the log tails of the kubelet
+//! and of exited static pod containers. Read-only and size-limited. Runs concurrently with the recovery, which does not
+//! wait for it.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -11,53 +11,55 @@ use defib_engine::event::StepPermit;
 use defib_engine::observation::PodContainer;
 use defib_engine::record::StepOutcome;
 
-use crate::client::Trouble;
-use crate::client::talos::Talos;
+use crate::client::ProbeError;
+use crate::client::talos::TalosClient;
 
-/// For each request.
-const ASK_WITHIN: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Lines of the kubelet's log. The client limits their bytes.
-const LOG_LINES: u16 = 1_000;
-/// The logs of at most this many dead containers are saved, with the last `LAST_LINES` lines of each.
-const DEAD_MAX: usize = 4;
-const LAST_LINES: u16 = 200;
+const KUBELET_LOG_LINES: u16 = 1_000;
+/// The logs of at most this many exited containers are saved, with the last `CONTAINER_LOG_LINES` lines of each.
+const EXITED_CONTAINERS_MAX: usize = 4;
+const CONTAINER_LOG_LINES: u16 = 200;
 
-pub(super) async fn run(talos: &Talos, step: &StepPermit, folder: &Path) -> StepOutcome {
-    let (services, (containers, last_lines), log) =
-        tokio::join!(talos.services(ASK_WITHIN), containers(talos), talos.kubelet_log(LOG_LINES, ASK_WITHIN));
+pub(super) async fn run(talos: &TalosClient, step: &StepPermit, directory: &Path) -> StepOutcome {
+    let (services, (containers, exited_logs), log) = tokio::join!(
+        talos.services(REQUEST_TIMEOUT),
+        collect_containers(talos),
+        talos.kubelet_log(KUBELET_LOG_LINES, REQUEST_TIMEOUT)
+    );
     let mut text = format!("evidence of step {} on {} in {}\n", step.id(), step.node(), step.cluster());
     // Writing to a string cannot fail.
     let _ = writeln!(text, "\n== services\n{services:#?}\n\n== containers\n{containers:#?}");
-    let _ = writeln!(text, "{last_lines}\n== kubelet's log");
+    let _ = writeln!(text, "{exited_logs}\n== kubelet's log");
     match log {
         Ok(log) => text.push_str(&log),
         Err(error) => {
             let _ = writeln!(text, "{error}");
         }
     }
-    let file = super::kept(folder, step, "txt");
-    let kept = file.clone();
-    let folder = folder.to_owned();
+    let file = super::evidence_path(directory, step, "txt");
+    let path = file.clone();
+    let directory = directory.to_owned();
     let write = move || {
-        private_files::create_dir_all(&folder).and_then(|()| private_files::write_atomic(&file, &text).map(drop))
+        private_files::create_dir_all(&directory).and_then(|()| private_files::write_atomic(&file, &text).map(drop))
     };
     match tokio::task::spawn_blocking(write).await {
-        Ok(Ok(())) => StepOutcome::Done(format!("kept in {}", kept.display())),
-        Ok(Err(error)) => StepOutcome::Failed(format!("cannot keep {}: {error}", kept.display())),
-        Err(error) => StepOutcome::Failed(format!("cannot keep {}: {error}", kept.display())),
+        Ok(Ok(())) => StepOutcome::Done(format!("kept in {}", path.display())),
+        Ok(Err(error)) => StepOutcome::Failed(format!("cannot keep {}: {error}", path.display())),
+        Err(error) => StepOutcome::Failed(format!("cannot keep {}: {error}", path.display())),
     }
 }
 
-/// The containers, and the ends of dead containers' logs. A restarted kubelet soon removes both, so defib reads the
-/// logs directly after the list.
-async fn containers(talos: &Talos) -> (Result<Vec<PodContainer>, Trouble>, String) {
-    let containers = talos.containers(ASK_WITHIN).await;
+/// Returns the containers and the log tails of the exited ones. A restarted kubelet soon removes both, so the logs are
+/// read immediately after the list.
+async fn collect_containers(talos: &TalosClient) -> (Result<Vec<PodContainer>, ProbeError>, String) {
+    let containers = talos.containers(REQUEST_TIMEOUT).await;
     let mut text = String::new();
-    for dead in containers.iter().flatten().filter(|container| !container.running).take(DEAD_MAX) {
-        let log = talos.container_log(dead, LAST_LINES, ASK_WITHIN).await;
+    for exited in containers.iter().flatten().filter(|container| !container.running).take(EXITED_CONTAINERS_MAX) {
+        let log = talos.container_log(exited, CONTAINER_LOG_LINES, REQUEST_TIMEOUT).await;
         let log = log.unwrap_or_else(|error| error.to_string());
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "\n== log of {} in {}, {}\n{log}", dead.name, dead.pod, dead.id);
+        let _ = writeln!(text, "\n== log of {} in {}, {}\n{log}", exited.name, exited.pod, exited.id);
     }
     (containers, text)
 }

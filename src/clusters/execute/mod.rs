@@ -1,13 +1,14 @@
-//! Carries out the actions that the engine permits. Each action has a file and a deadline, and ends in one
+//! Executes the actions that the engine permits. Each action has its own module and a deadline, and ends in one
 //! [`StepOutcome`].
 //!
-//! A [`StepPermit`] is the permission. A step that comes too late is not started. When no answer came, the outcome is
-//! *unknown*, because the other side may have acted; defib does not try again. Not here: every decision.
+//! A [`StepPermit`] is the permission to act. A step that arrives too late is not started. Without a response the
+//! outcome is *unknown*, because the other side may have acted, and defib does not retry. This module makes no
+//! decisions.
 
-mod awaited;
 mod collect_evidence;
-mod ending;
 mod move_leader;
+mod outcome;
+mod pending_calls;
 mod reboot_node;
 mod reclaim_space;
 mod replace_member;
@@ -24,86 +25,91 @@ use defib_engine::event::{EngineEvent, StepPermit};
 use defib_engine::record::StepOutcome;
 use tokio::sync::mpsc;
 
-pub use self::awaited::{Awaited, Unanswered};
-use crate::clients::Clients;
-use crate::hypervisor::Order;
+pub use self::pending_calls::{PendingTalosCall, PendingTalosCalls};
+use crate::clients::FleetClients;
+use crate::hypervisor::VmRequest;
 
-/// Starts steps. Each runs in a task of its own.
+/// Executes steps, each in its own task.
 #[derive(Clone)]
-pub struct Executor {
-    clients: Arc<Clients>,
+pub struct StepExecutor {
+    clients: Arc<FleetClients>,
     clock: Clock,
-    /// The folder for evidence: one file a step.
-    evidence: PathBuf,
+    /// The directory for evidence, with one file per step.
+    evidence_dir: PathBuf,
     events: mpsc::Sender<EngineEvent>,
-    awaited: Awaited,
+    pending_calls: PendingTalosCalls,
 }
 
-impl Executor {
-    /// Acts through these clients, and reports the end of each step as an event.
+impl StepExecutor {
+    /// Creates an executor that acts through `clients` and reports each step's outcome as an event.
     #[must_use]
-    pub fn new(clients: Arc<Clients>, clock: Clock, evidence: PathBuf, events: mpsc::Sender<EngineEvent>) -> Executor {
-        Executor { clients, clock, evidence, events, awaited: Awaited::default() }
+    pub fn new(
+        clients: Arc<FleetClients>,
+        clock: Clock,
+        evidence_dir: PathBuf,
+        events: mpsc::Sender<EngineEvent>,
+    ) -> StepExecutor {
+        StepExecutor { clients, clock, evidence_dir, events, pending_calls: PendingTalosCalls::default() }
     }
 
-    /// The same with other clients. Running steps keep the clients with which they began.
+    /// Returns a copy that uses other clients. Running steps keep the clients that they started with.
     #[must_use]
-    pub fn through(&self, clients: Arc<Clients>) -> Executor {
-        Executor { clients, ..self.clone() }
+    pub fn with_clients(&self, clients: Arc<FleetClients>) -> StepExecutor {
+        StepExecutor { clients, ..self.clone() }
     }
 
-    /// The calls that need defib as their caller until they end.
+    /// Returns the calls for which defib must stay connected until they finish.
     #[must_use]
-    pub fn awaited(&self) -> &Awaited {
-        &self.awaited
+    pub fn pending_calls(&self) -> &PendingTalosCalls {
+        &self.pending_calls
     }
 
     /// Starts a step and returns at once.
     pub fn start(&self, step: StepPermit) {
-        let this = self.clone();
-        let caller = self.awaited.call(&step, self.clients.address(step.cluster(), step.node()));
+        let executor = self.clone();
+        let call_guard = self.pending_calls.register(&step, self.clients.address(step.cluster(), step.node()));
         tokio::spawn(async move {
-            let outcome = this.carry_out(&step).await;
-            let ended = EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
-            if this.events.send(ended).await.is_err() {
+            let outcome = executor.execute(&step).await;
+            let event = EngineEvent::StepEnded { cluster: step.cluster().clone(), step: step.id().clone(), outcome };
+            if executor.events.send(event).await.is_err() {
                 tracing::debug!(step = %step.id(), "the loop ended before the step did");
             }
-            drop(caller);
+            drop(call_guard);
         });
     }
 
-    async fn carry_out(&self, step: &StepPermit) -> StepOutcome {
-        self.attempt(step).await.unwrap_or_else(|not_started| not_started)
+    async fn execute(&self, step: &StepPermit) -> StepOutcome {
+        self.try_execute(step).await.unwrap_or_else(|not_started| not_started)
     }
 
-    /// How the step ended. An error if it was not started.
-    async fn attempt(&self, step: &StepPermit) -> Result<StepOutcome, StepOutcome> {
-        let late = self.clock.tick() >= step.start_before();
+    /// Returns the step's outcome, as `Err` if the step was not started.
+    async fn try_execute(&self, step: &StepPermit) -> Result<StepOutcome, StepOutcome> {
+        let is_late = self.clock.tick() >= step.start_before();
         let send_before = self.clock.to_instant(step.start_before());
         let talos = || {
             let talos = self.clients.talos(step.cluster(), step.node());
             talos.ok_or_else(|| StepOutcome::Failed(format!("no Talos API is configured for {}", step.node())))
         };
         Ok(match step.action() {
-            _ if late => return Err(StepOutcome::Withdrawn("it came too late to be started".to_owned())),
-            Action::Vm { operation: deed, location: at, deadline } => {
-                let known = self.clients.vm(step.cluster(), step.node()).zip(at.as_ref());
-                let Some((machine, at)) = known else { return Err(no_hypervisor(step)) };
-                machine.order(Order { deed: *deed, at, send_before, deadline: *deadline }).await
+            _ if is_late => return Err(StepOutcome::Withdrawn("it came too late to be started".to_owned())),
+            Action::Vm { operation, location, deadline } => {
+                let vm = self.clients.vm(step.cluster(), step.node()).zip(location.as_ref());
+                let Some((machine, location)) = vm else { return Err(no_hypervisor(step)) };
+                machine.request(VmRequest { operation: *operation, location, send_before, timeout: *deadline }).await
             }
             Action::ReclaimSpace { deadline } => {
-                let members = self.clients.members(step.cluster());
-                reclaim_space::run(&members, step, &self.evidence, *deadline).await
+                let members = self.clients.etcd_members(step.cluster());
+                reclaim_space::run(&members, step, &self.evidence_dir, *deadline).await
             }
             Action::MoveLeader { to, deadline } => {
                 let to = to.as_ref().ok_or_else(|| StepOutcome::Failed("nobody was chosen to lead".to_owned()))?;
-                move_leader::run(&self.clients.members(step.cluster()), step.node(), to, *deadline).await
+                move_leader::run(&self.clients.etcd_members(step.cluster()), step.node(), to, *deadline).await
             }
             Action::ReplaceMember { deadline } => {
-                let members = self.clients.members(step.cluster());
-                replace_member::run(&members, talos()?, step, &self.evidence, *deadline).await
+                let members = self.clients.etcd_members(step.cluster());
+                replace_member::run(&members, talos()?, step, &self.evidence_dir, *deadline).await
             }
-            Action::CollectEvidence => collect_evidence::run(talos()?, step, &self.evidence).await,
+            Action::CollectEvidence => collect_evidence::run(talos()?, step, &self.evidence_dir).await,
             Action::RestartService { service, deadline } => {
                 restart_service::run(talos()?, *service, send_before, *deadline).await
             }
@@ -118,21 +124,21 @@ impl Executor {
     }
 }
 
-/// The folder beside the journal for the files that steps save.
-pub const EVIDENCE: &str = "evidence";
+/// The directory, next to the journal, for the files that steps save.
+pub const EVIDENCE_DIR: &str = "evidence";
 
-/// The path of a file that a step saves.
-fn kept(folder: &Path, step: &StepPermit, end: &str) -> PathBuf {
-    folder.join(format!("{}.{end}", stem(&step.id().0)))
+/// Returns the path of a file that a step saves.
+fn evidence_path(directory: &Path, step: &StepPermit, extension: &str) -> PathBuf {
+    directory.join(format!("{}.{extension}", evidence_file_stem(&step.id().0)))
 }
 
-/// The beginning of the names of a step's files, up to the dot.
+/// Returns the stem of a step's file names, up to the dot.
 #[must_use]
-pub fn stem(step: &str) -> String {
+pub fn evidence_file_stem(step: &str) -> String {
     step.replace('/', "_")
 }
 
-/// There is no hypervisor to ask.
+/// Returns the outcome of a step whose node has no known virtual machine.
 fn no_hypervisor(step: &StepPermit) -> StepOutcome {
     StepOutcome::Failed(format!("{}: defib knows no virtual machine of {}", step.action(), step.node()))
 }

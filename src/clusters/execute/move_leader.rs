@@ -1,7 +1,7 @@
-//! Moves etcd's leadership to another voter. A write waits for a moment, and no write is lost.
+//! Transfers etcd leadership to another voter. Writes are delayed briefly, and none is lost.
 //!
-//! defib changes nothing if the node's member no longer leads, or if the other voter does not follow it. Not here:
-//! which member can lead (`engine`).
+//! Changes nothing if the node's member is no longer the leader, or if the other voter does not follow it. `engine`
+//! chooses the successor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,53 +11,57 @@ use defib_engine::observation::EtcdStatus;
 use defib_engine::record::StepOutcome;
 use defib_engine::time::HumanDuration;
 
-use super::ending::Stopped;
-use crate::client::Trouble;
-use crate::client::etcd::Member;
+use super::outcome::StepError;
+use crate::client::ProbeError;
+use crate::client::etcd::EtcdMemberClient;
 
-/// The deadline of a status request.
-const ASK_WITHIN: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn run(members: &[(String, Arc<Member>)], from: &str, to: &str, deadline: Duration) -> StepOutcome {
-    let until = AwakeInstant::now() + deadline;
+pub(super) async fn run(
+    members: &[(String, Arc<EtcdMemberClient>)],
+    from: &str,
+    to: &str,
+    timeout: Duration,
+) -> StepOutcome {
+    let deadline = AwakeInstant::now() + timeout;
     let member = |name: &str| {
-        let found = members.iter().find(|(own, _)| own == name).map(|(_, member)| member);
+        let found = members.iter().find(|(node, _)| node == name).map(|(_, member)| member);
         found.ok_or_else(|| {
             StepOutcome::Failed(format!("no etcd is configured for {name}: the cluster needs the key etcd"))
         })
     };
-    let moved = async || -> Result<StepOutcome, StepOutcome> {
-        let (leader, heir) = (member(from)?, member(to)?);
-        let ask = async |name: &str, member: &Member| {
-            let status = member.status(ASK_WITHIN).await;
-            status.map_err(|trouble| StepOutcome::Failed(format!("{name} does not answer: {trouble}")))
+    let transfer = async || -> Result<StepOutcome, StepOutcome> {
+        let (leader, successor) = (member(from)?, member(to)?);
+        let fetch_status = async |name: &str, member: &EtcdMemberClient| {
+            let status = member.status(STATUS_TIMEOUT).await;
+            status.map_err(|error| StepOutcome::Failed(format!("{name} does not answer: {error}")))
         };
-        let (own, other) = (ask(from, leader).await?, ask(to, heir).await?);
-        may(from, &own, to, &other).map_err(StepOutcome::Failed)?;
-        Ok(match leader.move_leader(other.member_id, until).await {
+        let (leader_status, successor_status) = (fetch_status(from, leader).await?, fetch_status(to, successor).await?);
+        check_preconditions(from, &leader_status, to, &successor_status).map_err(StepOutcome::Failed)?;
+        Ok(match leader.move_leader(successor_status.member_id, deadline).await {
             Ok(()) => StepOutcome::Done(format!("{to} leads")),
-            Err(trouble) => ended(from, to, &trouble),
+            Err(error) => failure_outcome(from, to, &error),
         })
     };
-    match awake_time::timeout(deadline, moved()).await {
-        Ok(ended) => ended.unwrap_or_else(|not_begun| not_begun),
-        Err(_) => StepOutcome::Unknown(format!("not done within {}", HumanDuration(deadline))),
+    match awake_time::timeout(timeout, transfer()).await {
+        Ok(result) => result.unwrap_or_else(|not_started| not_started),
+        Err(_) => StepOutcome::Unknown(format!("not done within {}", HumanDuration(timeout))),
     }
 }
 
 /// Checks that the engine's conditions still hold.
-fn may(from: &str, own: &EtcdStatus, to: &str, other: &EtcdStatus) -> Result<(), String> {
-    if own.leader != own.member_id {
+fn check_preconditions(from: &str, leader: &EtcdStatus, to: &str, successor: &EtcdStatus) -> Result<(), String> {
+    if leader.leader != leader.member_id {
         return Err(format!("{from} no longer leads"));
     }
-    if other.learner || other.leader != own.member_id || other.cluster_id != own.cluster_id {
+    if successor.learner || successor.leader != leader.member_id || successor.cluster_id != leader.cluster_id {
         return Err(format!("{to} is no voter that follows {from}"));
     }
     Ok(())
 }
 
-fn ended(from: &str, to: &str, trouble: &Trouble) -> StepOutcome {
-    Stopped::by(&format!("{from} hands over to {to}"), trouble).into()
+fn failure_outcome(from: &str, to: &str, error: &ProbeError) -> StepOutcome {
+    StepError::from_etcd_error(&format!("{from} hands over to {to}"), error).into()
 }
 
 #[cfg(test)]
@@ -71,22 +75,25 @@ mod tests {
     }
 
     #[test]
-    fn only_a_leader_hands_over_and_only_to_a_voter_that_follows_it() {
-        let may = |own, other| may("cp1", &own, "cp2", &other).err();
-        assert_eq!(may(status(1, 1), status(2, 1)), None);
-        assert_eq!(may(status(1, 2), status(2, 2)).as_deref(), Some("cp1 no longer leads"));
-        let follows = "cp2 is no voter that follows cp1";
-        for other in
+    fn transfers_only_from_leader_to_following_voter() {
+        let check = |leader, successor| check_preconditions("cp1", &leader, "cp2", &successor).err();
+        assert_eq!(check(status(1, 1), status(2, 1)), None);
+        assert_eq!(check(status(1, 2), status(2, 2)).as_deref(), Some("cp1 no longer leads"));
+        let expected = "cp2 is no voter that follows cp1";
+        for successor in
             [status(2, 3), EtcdStatus { learner: true, ..status(2, 1) }, EtcdStatus { cluster_id: 9, ..status(2, 1) }]
         {
-            assert_eq!(may(status(1, 1), other).as_deref(), Some(follows));
+            assert_eq!(check(status(1, 1), successor).as_deref(), Some(expected));
         }
     }
 
     #[test]
-    fn a_call_that_may_have_worked_is_unknown() {
-        let late = Trouble::Failed(ProbeFailure::Timeout(TimeoutStage::Response));
-        assert!(matches!(ended("cp1", "cp2", &late), StepOutcome::Unknown(_)));
-        assert!(matches!(ended("cp1", "cp2", &Trouble::Failed(ProbeFailure::Refused)), StepOutcome::Failed(_)));
+    fn timed_out_call_has_unknown_outcome() {
+        let timeout = ProbeError::Failed(ProbeFailure::Timeout(TimeoutStage::Response));
+        assert!(matches!(failure_outcome("cp1", "cp2", &timeout), StepOutcome::Unknown(_)));
+        assert!(matches!(
+            failure_outcome("cp1", "cp2", &ProbeError::Failed(ProbeFailure::Refused)),
+            StepOutcome::Failed(_)
+        ));
     }
 }

@@ -1,15 +1,13 @@
-//! Lets an unusable etcd member join again as a new one. defib removes the member, if it is still listed, and erases
-//! the data of its machine.
+//! Replaces an unusable etcd member: removes it if it is still listed, and erases its machine's data so that it rejoins
+//! as a new member.
 //!
-//! - defib changes nothing before every other member has answered, all of them list the same members, and a snapshot is
-//!   complete.
-//! - It removes a listed member only if the alarm CORRUPT names this member alone and its store differs from the stores
-//!   of all others. These must be equal at the same revision.
-//! - It erases only after that, and after the other members have a leader.
+//! Nothing is changed until every other member has responded, all of them list the same members, and a snapshot is
+//! complete. A listed member is removed only if the CORRUPT alarm names this member alone and its store differs from
+//! all other stores, which must be equal at the same revision. The machine is erased only after that, once the other
+//! members have a leader.
 //!
-//! defib erases Talos's partition EPHEMERAL of that one machine, and ETCD if that is a separate partition. Not here:
-//! joining, which Talos does by itself when the machine has rebooted, and a credential for the erasure, which needs
-//! `os:admin`.
+//! Erases the EPHEMERAL partition of that one machine, and ETCD if that is a separate partition. Erasing needs a
+//! credential with `os:admin`, which this module does not provide. Talos rejoins etcd by itself after the reboot.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,140 +20,154 @@ use defib_engine::event::StepPermit;
 use defib_engine::observation::EtcdStatus;
 use defib_engine::record::StepOutcome;
 
-use super::ending::{self, Stopped};
-use crate::client::etcd::{Member, StoreHash};
-use crate::client::talos::Talos;
+use super::outcome::{self, StepError};
+use crate::client::etcd::{EtcdMemberClient, EtcdStoreHash};
+use crate::client::talos::TalosClient;
 use crate::snapshot;
 
-/// The deadline of a status request.
-const ASK_WITHIN: Duration = Duration::from_secs(5);
-/// The deadline for hashing a member's whole store; etcd recommends at most 8 GiB.
-const HASH_WITHIN: Duration = Duration::from_secs(120);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for hashing a member's whole store. etcd recommends at most 8 GiB.
+const HASH_TIMEOUT: Duration = Duration::from_secs(120);
 /// The stores are compared up to this many times, because a follower may not have a revision yet, or may be compacting.
-const HASHED_TIMES: u32 = 5;
-const BETWEEN: Duration = Duration::from_millis(500);
-/// The deadline for Talos to begin.
-const ERASE_WITHIN: Duration = Duration::from_secs(30);
-/// Talos erases only for this role.
-const ROLE: &str = "os:admin";
+const HASH_ATTEMPTS: u32 = 5;
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout for Talos to begin the reset.
+const RESET_TIMEOUT: Duration = Duration::from_secs(30);
+/// The only role for which Talos performs a reset.
+const ADMIN_ROLE: &str = "os:admin";
 
-type Named = (String, Arc<Member>);
+type NamedMember = (String, Arc<EtcdMemberClient>);
 /// The ids in a list of members, and whether each member is a learner.
-type List = Vec<(u64, bool)>;
+type MemberIdList = Vec<(u64, bool)>;
 /// A member's name, its status, and its list of members.
-type Word<'a> = (&'a str, &'a EtcdStatus, &'a List);
+type PeerReport<'a> = (&'a str, &'a EtcdStatus, &'a MemberIdList);
 
-/// What the other members report.
-struct Known {
+/// The etcd membership as the target node's peers report it.
+struct PeerMembership {
     /// The other members, the best one for a snapshot first.
-    others: Vec<Named>,
-    /// The id of the node's member, if the others still list it.
-    listed: Option<u64>,
-    /// Members that the alarm CORRUPT names and that are no longer listed: an earlier attempt may have ended after the
-    /// removal.
-    gone: Vec<u64>,
+    peers: Vec<NamedMember>,
+    /// The ID of the target node's member, if the peers still list it.
+    target_id: Option<u64>,
+    /// Members that the CORRUPT alarm names but that are no longer listed: an earlier attempt may have stopped after
+    /// the removal.
+    removed_corrupt_ids: Vec<u64>,
 }
 
 pub(super) async fn run(
-    members: &[Named],
-    talos: &Talos,
+    members: &[NamedMember],
+    talos: &TalosClient,
     step: &StepPermit,
-    folder: &Path,
-    deadline: Duration,
+    directory: &Path,
+    timeout: Duration,
 ) -> StepOutcome {
-    let until = AwakeInstant::now() + deadline;
-    ending::of_parts(deadline, async |done| replace(members, talos, step, folder, until, done).await).await
+    let deadline = AwakeInstant::now() + timeout;
+    outcome::run_multi_part_step(timeout, async |completed| {
+        replace(members, talos, step, directory, deadline, completed).await
+    })
+    .await
 }
 
 async fn replace(
-    members: &[Named],
-    talos: &Talos,
+    members: &[NamedMember],
+    talos: &TalosClient,
     step: &StepPermit,
-    folder: &Path,
-    until: AwakeInstant,
-    done: &mut Vec<String>,
-) -> Result<(), Stopped> {
-    let patient = step.node().as_str();
-    if !talos.roles(AwakeInstant::now() + ASK_WITHIN).await.iter().any(|role| role == ROLE) {
-        return Err(Stopped::Ended(format!("Talos erases a machine for {ROLE} alone, which our credential is not")));
+    directory: &Path,
+    deadline: AwakeInstant,
+    completed: &mut Vec<String>,
+) -> Result<(), StepError> {
+    let target_node = step.node().as_str();
+    if !talos.roles(AwakeInstant::now() + STATUS_TIMEOUT).await.iter().any(|role| role == ADMIN_ROLE) {
+        return Err(StepError::Failed(format!(
+            "Talos erases a machine for {ADMIN_ROLE} alone, which our credential is not"
+        )));
     }
-    let unknown = |error| Stopped::Ended(format!("where {patient} keeps etcd's data is not known: {error}"));
-    let disk = talos.etcd_disk(ASK_WITHIN).await.map_err(unknown)?;
-    let known = look(members, patient).await.map_err(Stopped::Ended)?;
-    let (name, other) = known.others.first().ok_or_else(|| Stopped::Ended("it has no peers".to_owned()))?;
-    if known.listed.is_some() {
-        let own = members.iter().find(|(node, _)| node == patient).map(|(_, member)| member);
-        let own = own.ok_or_else(|| Stopped::Ended(format!("no etcd is configured for {patient}")))?;
-        differs(&known.others, patient, own).await.map_err(Stopped::Ended)?;
+    let unknown_disk =
+        |error| StepError::Failed(format!("where {target_node} keeps etcd's data is not known: {error}"));
+    let disk = talos.etcd_disk(STATUS_TIMEOUT).await.map_err(unknown_disk)?;
+    let membership = query_peers(members, target_node).await.map_err(StepError::Failed)?;
+    let (name, peer) = membership.peers.first().ok_or_else(|| StepError::Failed("it has no peers".to_owned()))?;
+    if membership.target_id.is_some() {
+        let target = members.iter().find(|(node, _)| node == target_node).map(|(_, member)| member);
+        let target = target.ok_or_else(|| StepError::Failed(format!("no etcd is configured for {target_node}")))?;
+        verify_store_diverged(&membership.peers, target_node, target).await.map_err(StepError::Failed)?;
     }
-    let file = super::kept(folder, step, "db");
-    private_files::create_dir_all(folder).map_err(|error| Stopped::Ended(format!("{}: {error}", folder.display())))?;
-    snapshot::save(other, &file).await.map_err(|error| Stopped::Ended(error.to_string()))?;
-    done.push(format!("a snapshot of {name} is kept in {}", file.display()));
+    let file = super::evidence_path(directory, step, "db");
+    private_files::create_dir_all(directory)
+        .map_err(|error| StepError::Failed(format!("{}: {error}", directory.display())))?;
+    snapshot::save_snapshot(peer, &file).await.map_err(|error| StepError::Failed(error.to_string()))?;
+    completed.push(format!("a snapshot of {name} is kept in {}", file.display()));
 
     // The snapshot may have taken minutes.
-    if look(members, patient).await.map_err(Stopped::Ended)?.listed != known.listed {
-        return Err(Stopped::Ended("etcd's members changed meanwhile".to_owned()));
+    if query_peers(members, target_node).await.map_err(StepError::Failed)?.target_id != membership.target_id {
+        return Err(StepError::Failed("etcd's members changed meanwhile".to_owned()));
     }
-    if let Some(id) = known.listed {
-        other.remove(id, until).await.map_err(|trouble| Stopped::by(&format!("removal by {name}"), &trouble))?;
-        done.push(format!("member {id:x} removed"));
-    }
-    for &id in known.listed.iter().chain(&known.gone) {
-        other
-            .disarm_corrupt(id, until)
+    if let Some(id) = membership.target_id {
+        peer.remove_member(id, deadline)
             .await
-            .map_err(|trouble| Stopped::by(&format!("disarming by {name}"), &trouble))?;
-        done.push(format!("CORRUPT of {id:x} disarmed"));
+            .map_err(|error| StepError::from_etcd_error(&format!("removal by {name}"), &error))?;
+        completed.push(format!("member {id:x} removed"));
     }
-    led(&known.others, until).await.map_err(Stopped::Ended)?;
-    let left = until.saturating_duration_since(AwakeInstant::now());
-    let actor = talos.erase(disk, tokio::time::Instant::now() + left, ERASE_WITHIN.min(left)).await?;
-    done.push(format!("Talos of {patient} erases and reboots{}", by(&actor)));
+    for &id in membership.target_id.iter().chain(&membership.removed_corrupt_ids) {
+        peer.disarm_corrupt(id, deadline)
+            .await
+            .map_err(|error| StepError::from_etcd_error(&format!("disarming by {name}"), &error))?;
+        completed.push(format!("CORRUPT of {id:x} disarmed"));
+    }
+    wait_for_leader(&membership.peers, deadline).await.map_err(StepError::Failed)?;
+    let remaining = deadline.saturating_duration_since(AwakeInstant::now());
+    let actor_id =
+        talos.reset_ephemeral(disk, tokio::time::Instant::now() + remaining, RESET_TIMEOUT.min(remaining)).await?;
+    completed.push(format!("Talos of {target_node} erases and reboots{}", actor_suffix(&actor_id)));
     Ok(())
 }
 
-fn by(actor: &str) -> String {
-    if actor.is_empty() { String::new() } else { format!(" as {actor}") }
+fn actor_suffix(actor_id: &str) -> String {
+    if actor_id.is_empty() { String::new() } else { format!(" as {actor_id}") }
 }
 
-/// The reports of all other members. Any unexpected report ends the step.
-async fn look(members: &[Named], patient: &str) -> Result<Known, String> {
-    let mut heard: Vec<(Named, EtcdStatus, List)> = Vec::new();
-    for (name, member) in members.iter().filter(|(node, _)| node != patient) {
-        let mute = |trouble| format!("{name} does not answer: {trouble}");
-        let status = member.status(ASK_WITHIN).await.map_err(mute)?;
-        let list = member.members(ASK_WITHIN).await.map_err(mute)?;
-        let mut ids: List = list.members.iter().map(|member| (member.id, member.learner)).collect();
+/// Queries all peers of the target node. Fails if any report is unexpected.
+async fn query_peers(members: &[NamedMember], target_node: &str) -> Result<PeerMembership, String> {
+    let mut responses: Vec<(NamedMember, EtcdStatus, MemberIdList)> = Vec::new();
+    for (name, member) in members.iter().filter(|(node, _)| node != target_node) {
+        let unresponsive = |error| format!("{name} does not answer: {error}");
+        let status = member.status(STATUS_TIMEOUT).await.map_err(unresponsive)?;
+        let list = member.members(STATUS_TIMEOUT).await.map_err(unresponsive)?;
+        let mut ids: MemberIdList = list.members.iter().map(|member| (member.id, member.learner)).collect();
         ids.sort_unstable();
-        heard.push(((name.clone(), Arc::clone(member)), status, ids));
+        responses.push(((name.clone(), Arc::clone(member)), status, ids));
     }
-    let mut own = None;
-    if let Some((_, member)) = members.iter().find(|(node, _)| node == patient) {
-        own = member.status(ASK_WITHIN).await.ok().map(|status| status.member_id);
+    let mut reported_id = None;
+    if let Some((_, member)) = members.iter().find(|(node, _)| node == target_node) {
+        reported_id = member.status(STATUS_TIMEOUT).await.ok().map(|status| status.member_id);
     }
-    let words: Vec<_> = heard.iter().map(|((name, _), status, list)| (name.as_str(), status, list)).collect();
-    let (listed, gone) = (judged(&words, own)?, gone(&words));
+    let reports: Vec<_> = responses.iter().map(|((name, _), status, list)| (name.as_str(), status, list)).collect();
+    let (target_id, removed_corrupt_ids) =
+        (identify_target_member(&reports, reported_id)?, removed_corrupt_members(&reports));
     // A follower before the leader, the most up-to-date one first.
-    heard.sort_by_key(|(_, status, _)| (status.leader == status.member_id, u64::MAX - status.applied_index));
-    Ok(Known { others: heard.into_iter().map(|(named, ..)| named).collect(), listed, gone })
+    responses.sort_by_key(|(_, status, _)| (status.leader == status.member_id, u64::MAX - status.applied_index));
+    Ok(PeerMembership {
+        peers: responses.into_iter().map(|(named, ..)| named).collect(),
+        target_id,
+        removed_corrupt_ids,
+    })
 }
 
-/// The members that the alarm CORRUPT names and no member lists.
-fn gone(heard: &[Word<'_>]) -> Vec<u64> {
-    let listed = |id: u64| heard.iter().any(|(.., list)| list.iter().any(|(other, _)| *other == id));
-    let told = heard.iter().flat_map(|(_, status, _)| status.corrupt_members()).flatten();
-    told.filter(|id| !listed(*id)).collect::<BTreeSet<u64>>().into_iter().collect()
+/// Returns the members that the CORRUPT alarm names and that no member lists.
+fn removed_corrupt_members(reports: &[PeerReport<'_>]) -> Vec<u64> {
+    let is_listed = |id: u64| reports.iter().any(|(.., list)| list.iter().any(|(listed_id, _)| *listed_id == id));
+    let corrupt_ids = reports.iter().flat_map(|(_, status, _)| status.corrupt_members()).flatten();
+    corrupt_ids.filter(|id| !is_listed(*id)).collect::<BTreeSet<u64>>().into_iter().collect()
 }
 
-/// The id of the node's member, if the other members still list it. `own`: the id with which the node's member answers.
-fn judged(heard: &[Word<'_>], own: Option<u64>) -> Result<Option<u64>, String> {
-    let Some((_, first, list)) = heard.first() else { return Err("it has no peers".to_owned()) };
-    for (name, status, other) in heard {
+/// Returns the ID of the target node's member if its peers still list it. `reported_id` is the ID that the member
+/// itself reports.
+fn identify_target_member(reports: &[PeerReport<'_>], reported_id: Option<u64>) -> Result<Option<u64>, String> {
+    let Some((_, first, list)) = reports.first() else { return Err("it has no peers".to_owned()) };
+    for (name, status, peer_list) in reports {
         if status.leader == 0 {
             return Err(format!("{name} follows no leader"));
         }
-        if status.cluster_id != first.cluster_id || other != list {
+        if status.cluster_id != first.cluster_id || peer_list != list {
             return Err(format!("{name} is in another cluster than its peers, or lists other members"));
         }
         if !list.iter().any(|(id, _)| *id == status.member_id) {
@@ -165,16 +177,16 @@ fn judged(heard: &[Word<'_>], own: Option<u64>) -> Result<Option<u64>, String> {
     if let Some((id, _)) = list.iter().find(|(_, learner)| *learner) {
         return Err(format!("member {id:x} is a learner"));
     }
-    let strange = |(id, _): &&(u64, bool)| !heard.iter().any(|(_, status, _)| status.member_id == *id);
-    let strangers: Vec<u64> = list.iter().filter(strange).map(|(id, _)| *id).collect();
-    match (strangers.as_slice(), own) {
+    let is_not_peer = |(id, _): &&(u64, bool)| !reports.iter().any(|(_, status, _)| status.member_id == *id);
+    let non_peers: Vec<u64> = list.iter().filter(is_not_peer).map(|(id, _)| *id).collect();
+    match (non_peers.as_slice(), reported_id) {
         ([], None) => Ok(None),
-        ([], Some(own)) => Err(format!("it answers as member {own:x}, which its peers do not list")),
-        ([id], own) => {
-            if own != Some(*id) {
+        ([], Some(reported_id)) => Err(format!("it answers as member {reported_id:x}, which its peers do not list")),
+        ([id], reported_id) => {
+            if reported_id != Some(*id) {
                 return Err(format!("its peers list member {id:x}, and it does not answer as that"));
             }
-            let mut alarms = heard.iter().flat_map(|(_, status, _)| status.corrupt_members()).peekable();
+            let mut alarms = reports.iter().flat_map(|(_, status, _)| status.corrupt_members()).peekable();
             if alarms.peek().is_none() || !alarms.all(|named| named == Some(*id)) {
                 return Err(format!("the alarm CORRUPT does not name member {id:x} alone"));
             }
@@ -184,69 +196,77 @@ fn judged(heard: &[Word<'_>], own: Option<u64>) -> Result<Option<u64>, String> {
     }
 }
 
-/// Checks that the node's store differs from the stores of all others, which must be equal at the same revision.
-async fn differs(others: &[Named], patient: &str, own: &Member) -> Result<(), String> {
-    let mut why = String::new();
-    for _ in 0..HASHED_TIMES {
-        match hashes(others, own).await {
-            Ok((theirs, its)) => match compared(&theirs, its) {
+/// Checks that the target node's store differs from those of all peers, which must be equal at the same revision.
+async fn verify_store_diverged(
+    peers: &[NamedMember],
+    target_node: &str,
+    target: &EtcdMemberClient,
+) -> Result<(), String> {
+    let mut last_error = String::new();
+    for _ in 0..HASH_ATTEMPTS {
+        match fetch_hashes(peers, target).await {
+            Ok((peer_hashes, target_hash)) => match store_differs(&peer_hashes, target_hash) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {
-                    return Err(format!("the store of {patient} is like those of its peers: nothing is corrupt"));
+                    return Err(format!("the store of {target_node} is like those of its peers: nothing is corrupt"));
                 }
-                Err(not_yet) => why = not_yet,
+                Err(inconclusive) => last_error = inconclusive,
             },
-            Err(error) => why = error,
+            Err(error) => last_error = error,
         }
-        tokio::time::sleep(BETWEEN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    Err(format!("the stores were not compared: {why}"))
+    Err(format!("the stores were not compared: {last_error}"))
 }
 
-async fn hashes(others: &[Named], own: &Member) -> Result<(Vec<StoreHash>, StoreHash), String> {
-    let (_, first) = others.first().ok_or("it has no peers")?;
-    let revision = first.revision(ASK_WITHIN).await.map_err(|trouble| trouble.to_string())?;
-    let mut theirs = Vec::new();
-    for (name, member) in others {
-        theirs.push(member.hash(revision, HASH_WITHIN).await.map_err(|trouble| format!("{name}: {trouble}"))?);
+async fn fetch_hashes(
+    peers: &[NamedMember],
+    target: &EtcdMemberClient,
+) -> Result<(Vec<EtcdStoreHash>, EtcdStoreHash), String> {
+    let (_, first) = peers.first().ok_or("it has no peers")?;
+    let revision = first.revision(STATUS_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let mut peer_hashes = Vec::new();
+    for (name, member) in peers {
+        peer_hashes.push(member.hash(revision, HASH_TIMEOUT).await.map_err(|error| format!("{name}: {error}"))?);
     }
-    let its = own.hash(revision, HASH_WITHIN).await.map_err(|trouble| trouble.to_string())?;
-    Ok((theirs, its))
+    let target_hash = target.hash(revision, HASH_TIMEOUT).await.map_err(|error| error.to_string())?;
+    Ok((peer_hashes, target_hash))
 }
 
-/// Whether its store differs from the others. An error if that is not certain.
-fn compared(theirs: &[StoreHash], its: StoreHash) -> Result<bool, String> {
-    let Some(first) = theirs.first().filter(|_| theirs.len() > 1) else {
+/// Returns whether the target's store differs from its peers' stores, or an error if the comparison is inconclusive.
+fn store_differs(peer_hashes: &[EtcdStoreHash], target_hash: EtcdStoreHash) -> Result<bool, String> {
+    let Some(first) = peer_hashes.first().filter(|_| peer_hashes.len() > 1) else {
         return Err("two others are needed to tell which store is right".to_owned());
     };
-    if theirs.iter().any(|one| one.compacted != its.compacted) {
+    if peer_hashes.iter().any(|peer| peer.compact_revision != target_hash.compact_revision) {
         return Err("they are compacted at different revisions".to_owned());
     }
-    if theirs.iter().any(|one| one.hash != first.hash) {
+    if peer_hashes.iter().any(|peer| peer.hash != first.hash) {
         return Err("the stores of its peers differ from each other".to_owned());
     }
-    Ok(first.hash != its.hash)
+    Ok(first.hash != target_hash.hash)
 }
 
-/// Waits until the others have a leader among them, because the removed member may have been the leader.
-async fn led(others: &[Named], until: AwakeInstant) -> Result<(), String> {
+/// Waits until the peers have a leader among them, because the removed member may have been the leader.
+async fn wait_for_leader(peers: &[NamedMember], deadline: AwakeInstant) -> Result<(), String> {
     loop {
         let mut leaders = Vec::new();
-        let mut own = Vec::new();
-        for (_, member) in others {
-            if let Ok(status) = member.status(ASK_WITHIN).await {
+        let mut member_ids = Vec::new();
+        for (_, member) in peers {
+            if let Ok(status) = member.status(STATUS_TIMEOUT).await {
                 leaders.push(status.leader);
-                own.push(status.member_id);
+                member_ids.push(status.member_id);
             }
         }
         let first = leaders.first().copied().unwrap_or(0);
-        if leaders.len() == others.len() && own.contains(&first) && leaders.iter().all(|leader| *leader == first) {
+        if leaders.len() == peers.len() && member_ids.contains(&first) && leaders.iter().all(|leader| *leader == first)
+        {
             return Ok(());
         }
-        if AwakeInstant::now() + BETWEEN >= until {
+        if AwakeInstant::now() + RETRY_INTERVAL >= deadline {
             return Err("the others found no leader".to_owned());
         }
-        tokio::time::sleep(BETWEEN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -261,65 +281,71 @@ mod tests {
         EtcdStatus { cluster_id: 1, member_id, leader: 1, errors, ..EtcdStatus::default() }
     }
 
-    fn said(one: &EtcdStatus, two: &EtcdStatus, list: &[u64], own: Option<u64>) -> Result<Option<u64>, String> {
+    fn identify(
+        first: &EtcdStatus,
+        second: &EtcdStatus,
+        list: &[u64],
+        reported_id: Option<u64>,
+    ) -> Result<Option<u64>, String> {
         let list: Vec<_> = list.iter().map(|id| (*id, false)).collect();
-        judged(&[("cp1", one, &list), ("cp2", two, &list)], own)
+        identify_target_member(&[("cp1", first, &list), ("cp2", second, &list)], reported_id)
     }
 
     #[test]
-    fn a_member_is_lost_where_nobody_lists_it_or_the_alarm_names_it_alone() {
-        let well = |id| status(id, &[]);
+    fn member_is_replaceable_if_unlisted_or_solely_corrupt() {
+        let healthy = |id| status(id, &[]);
         let corrupt = |id| status(id, &[CORRUPT]);
-        assert_eq!(said(&well(1), &well(2), &[1, 2], None), Ok(None));
-        assert_eq!(said(&corrupt(1), &corrupt(2), &[1, 2, 3], Some(3)), Ok(Some(3)));
-        assert_eq!(said(&corrupt(1), &well(2), &[1, 2, 3], Some(3)), Ok(Some(3)), "one tells it later");
+        assert_eq!(identify(&healthy(1), &healthy(2), &[1, 2], None), Ok(None));
+        assert_eq!(identify(&corrupt(1), &corrupt(2), &[1, 2, 3], Some(3)), Ok(Some(3)));
+        assert_eq!(identify(&corrupt(1), &healthy(2), &[1, 2, 3], Some(3)), Ok(Some(3)), "one tells it later");
     }
 
     #[test]
-    fn an_alarm_that_outlived_its_member_is_known() {
+    fn finds_alarm_of_removed_member() {
         let list = vec![(1, false), (2, false)];
-        let (one, two) = (status(1, &[CORRUPT]), status(2, &[CORRUPT, "memberID:2 alarm:CORRUPT ", "alarm:CORRUPT"]));
-        assert_eq!(gone(&[("cp1", &one, &list), ("cp2", &two, &list)]), [3]);
-        assert_eq!(gone(&[("cp1", &status(1, &[]), &list)]), [0; 0]);
+        let (first, second) =
+            (status(1, &[CORRUPT]), status(2, &[CORRUPT, "memberID:2 alarm:CORRUPT ", "alarm:CORRUPT"]));
+        assert_eq!(removed_corrupt_members(&[("cp1", &first, &list), ("cp2", &second, &list)]), [3]);
+        assert_eq!(removed_corrupt_members(&[("cp1", &status(1, &[]), &list)]), [0; 0]);
     }
 
     #[test]
-    fn what_is_not_as_it_should_be_ends_it() {
-        let well = |id| status(id, &[]);
-        let refused = |one: EtcdStatus, two: EtcdStatus, list: &[u64], own, why: &str| {
-            let told = said(&one, &two, list, own).unwrap_err();
-            assert!(told.contains(why), "{told}");
+    fn rejects_inconsistent_membership() {
+        let healthy = |id| status(id, &[]);
+        let assert_refused = |first: EtcdStatus, second: EtcdStatus, list: &[u64], reported_id, expected: &str| {
+            let error = identify(&first, &second, list, reported_id).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         };
-        refused(well(1), well(2), &[1, 2, 3], Some(3), "does not name member 3 alone");
+        assert_refused(healthy(1), healthy(2), &[1, 2, 3], Some(3), "does not name member 3 alone");
         let both = status(1, &[CORRUPT, "memberID:2 alarm:CORRUPT "]);
         let named = status(2, &["memberID:2 alarm:CORRUPT "]);
-        refused(both, named, &[1, 2, 3], Some(3), "does not name member 3 alone");
-        refused(status(1, &["memberID:33 alarm:CORRUPT "]), well(2), &[1, 2, 3], Some(3), "member 3 alone");
-        refused(status(1, &[CORRUPT]), well(2), &[1, 2, 3], Some(4), "does not answer as that");
-        refused(status(1, &[CORRUPT]), well(2), &[1, 2, 3], None, "does not answer as that");
-        refused(well(1), well(2), &[1, 2], Some(3), "its peers do not list");
-        refused(well(1), well(2), &[1, 2, 3, 4], None, "1 members that are not configured");
-        refused(well(1), well(9), &[1, 2], None, "cp2 is not among");
-        refused(EtcdStatus { leader: 0, ..well(1) }, well(2), &[1, 2], None, "cp1 follows no leader");
-        refused(well(1), EtcdStatus { cluster_id: 7, ..well(2) }, &[1, 2], None, "another cluster");
+        assert_refused(both, named, &[1, 2, 3], Some(3), "does not name member 3 alone");
+        assert_refused(status(1, &["memberID:33 alarm:CORRUPT "]), healthy(2), &[1, 2, 3], Some(3), "member 3 alone");
+        assert_refused(status(1, &[CORRUPT]), healthy(2), &[1, 2, 3], Some(4), "does not answer as that");
+        assert_refused(status(1, &[CORRUPT]), healthy(2), &[1, 2, 3], None, "does not answer as that");
+        assert_refused(healthy(1), healthy(2), &[1, 2], Some(3), "its peers do not list");
+        assert_refused(healthy(1), healthy(2), &[1, 2, 3, 4], None, "1 members that are not configured");
+        assert_refused(healthy(1), healthy(9), &[1, 2], None, "cp2 is not among");
+        assert_refused(EtcdStatus { leader: 0, ..healthy(1) }, healthy(2), &[1, 2], None, "cp1 follows no leader");
+        assert_refused(healthy(1), EtcdStatus { cluster_id: 7, ..healthy(2) }, &[1, 2], None, "another cluster");
         let learner = vec![(1, false), (2, true)];
-        let told = judged(&[("cp1", &well(1), &learner), ("cp2", &well(2), &learner)], None);
-        assert_eq!(told.unwrap_err(), "member 2 is a learner");
-        let (one, other) = (vec![(1, false), (2, false)], vec![(1, false)]);
-        assert!(judged(&[("cp1", &well(1), &one), ("cp2", &well(2), &other)], None).is_err());
-        assert!(judged(&[], None).is_err());
+        let result = identify_target_member(&[("cp1", &healthy(1), &learner), ("cp2", &healthy(2), &learner)], None);
+        assert_eq!(result.unwrap_err(), "member 2 is a learner");
+        let (first, second) = (vec![(1, false), (2, false)], vec![(1, false)]);
+        assert!(identify_target_member(&[("cp1", &healthy(1), &first), ("cp2", &healthy(2), &second)], None).is_err());
+        assert!(identify_target_member(&[], None).is_err());
     }
 
     #[test]
-    fn a_store_is_wrong_where_two_others_are_alike_and_it_is_not() {
-        let of = |hash| StoreHash { hash, compacted: 5 };
-        assert_eq!(compared(&[of(1), of(1)], of(2)), Ok(true));
-        assert_eq!(compared(&[of(1), of(1)], of(1)), Ok(false));
-        assert!(compared(&[of(1), of(2)], of(2)).unwrap_err().contains("differ from each other"));
-        assert!(compared(&[of(1)], of(2)).unwrap_err().contains("two others"));
-        assert!(compared(&[], of(2)).is_err());
-        let later = StoreHash { hash: 2, compacted: 9 };
-        assert!(compared(&[of(1), of(1)], later).unwrap_err().contains("compacted"));
-        assert!(compared(&[of(1), later], of(2)).unwrap_err().contains("compacted"));
+    fn store_diverges_if_it_differs_from_two_equal_peers() {
+        let hashed = |hash| EtcdStoreHash { hash, compact_revision: 5 };
+        assert_eq!(store_differs(&[hashed(1), hashed(1)], hashed(2)), Ok(true));
+        assert_eq!(store_differs(&[hashed(1), hashed(1)], hashed(1)), Ok(false));
+        assert!(store_differs(&[hashed(1), hashed(2)], hashed(2)).unwrap_err().contains("differ from each other"));
+        assert!(store_differs(&[hashed(1)], hashed(2)).unwrap_err().contains("two others"));
+        assert!(store_differs(&[], hashed(2)).is_err());
+        let later = EtcdStoreHash { hash: 2, compact_revision: 9 };
+        assert!(store_differs(&[hashed(1), hashed(1)], later).unwrap_err().contains("compacted"));
+        assert!(store_differs(&[hashed(1), later], hashed(2)).unwrap_err().contains("compacted"));
     }
 }

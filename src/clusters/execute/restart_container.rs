@@ -1,35 +1,35 @@
-//! Has Talos stop the running container of a static pod, so that the kubelet starts another.
+//! Makes Talos stop the running container of a static pod, so that the kubelet starts a new one.
 //!
-//! defib first asks for the id of the container, because the id changes with every restart. If no container of that
-//! name runs, there is nothing to stop, and defib sends nothing.
+//! Looks up the container ID first, because it changes with every restart. Sends nothing if no container with that name
+//! is running.
 
 use std::time::{Duration, Instant};
 
 use defib_engine::action::RestartableContainer;
 use defib_engine::record::StepOutcome;
 
-use super::ending::Stopped;
-use crate::client::talos::Talos;
+use super::outcome::StepError;
+use crate::client::talos::TalosClient;
 
-/// The deadline for the list of containers. It is short, because the order must be sent before the permission ends.
-const ASK_WITHIN: Duration = Duration::from_millis(1_200);
+/// Timeout for listing containers. Short, because the restart must be sent before the permission expires.
+const LIST_TIMEOUT: Duration = Duration::from_millis(1_200);
 
 pub(super) async fn run(
-    talos: &Talos,
+    talos: &TalosClient,
     container: RestartableContainer,
     send_before: Instant,
-    deadline: Duration,
+    timeout: Duration,
 ) -> StepOutcome {
-    let listed = match talos.containers(ASK_WITHIN).await {
-        Ok(listed) => listed,
-        Err(trouble) => return StepOutcome::Failed(format!("which container runs is not known: {trouble}")),
+    let containers = match talos.containers(LIST_TIMEOUT).await {
+        Ok(containers) => containers,
+        Err(error) => return StepOutcome::Failed(format!("which container runs is not known: {error}")),
     };
-    let running = listed.iter().find(|one| one.running && one.name == container.name());
+    let running = containers.iter().find(|candidate| candidate.running && candidate.name == container.name());
     let Some(running) = running else {
         return StepOutcome::Failed(format!("no container {} runs", container.name()));
     };
-    match talos.restart_container(running, send_before.into(), deadline).await {
+    match talos.restart_container(running, send_before.into(), timeout).await {
         Ok(()) => StepOutcome::Done(format!("Talos stopped {} {}", container.name(), running.id)),
-        Err(error) => Stopped::from(error).into(),
+        Err(error) => StepError::from(error).into(),
     }
 }

@@ -1,22 +1,22 @@
-//! Starts a Talos service that is stopped. Talos answers when the start has begun, not when the service is healthy.
+//! Starts a stopped Talos service. Talos responds when the start has begun, not when the service is healthy.
 
 use std::time::{Duration, Instant};
 
 use defib_engine::action::RestartableService;
 use defib_engine::record::StepOutcome;
 
-use super::ending::Stopped;
-use crate::client::talos::Talos;
+use super::outcome::StepError;
+use crate::client::talos::TalosClient;
 
 pub(super) async fn run(
-    talos: &Talos,
+    talos: &TalosClient,
     service: RestartableService,
     send_before: Instant,
-    deadline: Duration,
+    timeout: Duration,
 ) -> StepOutcome {
-    match talos.start_service(service.id(), send_before.into(), deadline).await {
-        Ok(said) if said.is_empty() => StepOutcome::Done("Talos accepted it".to_owned()),
-        Ok(said) => StepOutcome::Done(format!("Talos said {said:?}")),
-        Err(error) => Stopped::from(error).into(),
+    match talos.start_service(service.id(), send_before.into(), timeout).await {
+        Ok(response) if response.is_empty() => StepOutcome::Done("Talos accepted it".to_owned()),
+        Ok(response) => StepOutcome::Done(format!("Talos said {response:?}")),
+        Err(error) => StepError::from(error).into(),
     }
 }

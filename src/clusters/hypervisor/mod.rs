@@ -1,7 +1,7 @@
-//! What lies below the machines: the seam between defib and a hypervisor, and one folder for each driver.
+//! The interface between defib and a hypervisor, with one submodule per driver.
 //!
-//! defib asks three things of a [`Machine`]: look at it, look at its host, carry out an order. A driver answers in the
-//! engine's types. Not here: what the answers mean (the engine), and when defib asks (`observe`).
+//! A [`VmHandle`] supports three operations: probe the VM, probe its host, and execute a request. Drivers return the
+//! engine's types. The engine interprets the results, and `observe` schedules the probes.
 
 pub mod proxmox;
 
@@ -16,93 +16,96 @@ use defib_engine::action::{VmLocation, VmOperation};
 use defib_engine::observation::{HypervisorHost, ProbeData, ProbeKind, ProbeOutcome, VirtualMachine, WorkerVm};
 use defib_engine::record::StepOutcome;
 
-use crate::client::Trouble;
-use crate::client::etcd::Member;
-use crate::client::talos::Talos;
+use crate::client::ProbeError;
+use crate::client::etcd::EtcdMemberClient;
+use crate::client::talos::TalosClient;
 
-/// A driver's answer, when it has come.
-pub type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+/// The boxed future that a driver method returns.
+pub type DriverFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// One configured hypervisor. All clusters on it share it, so that it is asked once for all of them.
-pub trait Driver: Debug + Send + Sync {
-    /// The machine of a node. Sends no request.
-    fn machine(self: Arc<Self>, node: Node) -> Arc<dyn Machine>;
+/// One configured hypervisor. All clusters on it share the driver, so that one query serves all of them.
+pub trait HypervisorDriver: Debug + Send + Sync {
+    /// Returns a handle for a node's VM, without sending a request.
+    fn vm_handle(self: Arc<Self>, node: VmLookup) -> Arc<dyn VmHandle>;
 
-    /// The machine of a worker, by its UUID or else by its name. Only with `closely` does it cost a request: that says
-    /// who stopped the machine, or how long it waits for a processor.
-    fn worker<'a>(
+    /// Finds a worker's VM by UUID, or else by name. Costs a request only with `bypass_cache`, which reveals who
+    /// stopped the VM or how long it waits for a CPU.
+    fn probe_worker<'a>(
         &'a self,
         name: &'a str,
         uuid: Option<&'a str>,
-        closely: bool,
-        until: AwakeInstant,
-    ) -> Answer<'a, Option<WorkerVm>>;
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> DriverFuture<'a, Option<WorkerVm>>;
 
-    /// Forgets which machines are the nodes of this cluster.
-    fn forget(&self, cluster: &str);
+    /// Forgets which VMs are the nodes of this cluster.
+    fn forget_cluster(&self, cluster: &str);
 
-    /// A sentence for each privilege that the `configured` credentials lack, in general or on these machines.
+    /// Returns a message for each privilege that the configured credentials lack, globally or on these VMs.
     fn missing_privileges<'a>(
         &'a self,
-        configured: &'a config::HypervisorConfig,
-        vms: &'a [u64],
-    ) -> Answer<'a, Vec<String>>;
+        settings: &'a config::HypervisorConfig,
+        vm_ids: &'a [u64],
+    ) -> DriverFuture<'a, Vec<String>>;
 }
 
-/// The machine of one node. In a look, `closely` says that a decision waits for it, so no earlier answer will do.
-pub trait Machine: Debug + Send + Sync {
-    /// Its state.
-    fn look(&self, closely: bool, until: AwakeInstant) -> Answer<'_, Result<VirtualMachine, Trouble>>;
+/// The VM of one node. `bypass_cache` means that a decision is waiting for the probe, so a cached result will not do.
+pub trait VmHandle: Debug + Send + Sync {
+    /// Returns the VM's state.
+    fn probe(&self, bypass_cache: bool, deadline: AwakeInstant)
+    -> DriverFuture<'_, Result<VirtualMachine, ProbeError>>;
 
-    /// The state of its host.
-    fn look_at_host(&self, closely: bool, until: AwakeInstant) -> Answer<'_, Result<HypervisorHost, Trouble>>;
+    /// Returns the state of the VM's hypervisor host.
+    fn probe_host(
+        &self,
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> DriverFuture<'_, Result<HypervisorHost, ProbeError>>;
 
-    /// Sends an order at most once. If no answer comes, the outcome is unknown.
-    fn order<'a>(&'a self, order: Order<'a>) -> Answer<'a, StepOutcome>;
+    /// Sends a request at most once. Without a response, the outcome is unknown.
+    fn request<'a>(&'a self, request: VmRequest<'a>) -> DriverFuture<'a, StepOutcome>;
 }
 
-/// How a driver finds the machine of a node.
+/// The information that a driver uses to find a node's VM.
 #[derive(Debug)]
-pub struct Node {
-    /// The name of its cluster.
+pub struct VmLookup {
     pub cluster: String,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// The machine's id, if the configuration has it.
-    pub vm: Option<u64>,
-    /// The first source of its UUID: the machine itself.
-    pub talos: Option<Arc<Talos>>,
-    /// The second source: Kubernetes' node object in etcd, also while the node is dead.
-    pub members: Vec<Arc<Member>>,
+    /// The VM ID, if configured.
+    pub vm_id: Option<u64>,
+    /// The first source of the node's UUID: the machine itself.
+    pub talos: Option<Arc<TalosClient>>,
+    /// The second source: the Kubernetes Node object in etcd, which is available while the node is down.
+    pub members: Vec<Arc<EtcdMemberClient>>,
 }
 
-/// What the engine has permitted.
+/// A VM operation that the engine has permitted.
 #[derive(Clone, Copy, Debug)]
-pub struct Order<'a> {
-    /// What to do.
-    pub deed: VmOperation,
-    /// The machine and its host at the time of the decision. One that has moved since is not changed.
-    pub at: &'a VmLocation,
-    /// The order must not be sent later.
+pub struct VmRequest<'a> {
+    pub operation: VmOperation,
+    /// The VM and its host at the time of the decision. A VM that has moved since is not changed.
+    pub location: &'a VmLocation,
+    /// The request must not be sent after this time.
     pub send_before: std::time::Instant,
     /// How long each request may take.
-    pub deadline: Duration,
+    pub timeout: Duration,
 }
 
-/// The driver for this configuration. Opens no file and dials no server.
+/// Builds the driver for this configuration, without opening files or connections.
 #[must_use]
-pub fn driver(configured: &config::HypervisorConfig) -> Arc<dyn Driver> {
-    Arc::new(proxmox::Datacenter::new(configured.name.clone(), proxmox::api::Proxmox::new(&configured.proxmox)))
+pub fn build_driver(settings: &config::HypervisorConfig) -> Arc<dyn HypervisorDriver> {
+    Arc::new(proxmox::ProxmoxDriver::new(settings.name.clone(), proxmox::api::ProxmoxClient::new(&settings.proxmox)))
 }
 
-/// Answers one of the hypervisor's kinds of probe.
-pub async fn poll(machine: &dyn Machine, kind: ProbeKind, closely: bool, deadline: Duration) -> ProbeOutcome {
-    let until = AwakeInstant::now() + deadline;
-    let answer = match kind {
+/// Runs one hypervisor probe.
+pub async fn poll(vm: &dyn VmHandle, kind: ProbeKind, bypass_cache: bool, timeout: Duration) -> ProbeOutcome {
+    let deadline = AwakeInstant::now() + timeout;
+    let result = match kind {
         ProbeKind::HypervisorHost => {
-            machine.look_at_host(closely, until).await.map(Box::new).map(ProbeData::HypervisorHost)
+            vm.probe_host(bypass_cache, deadline).await.map(Box::new).map(ProbeData::HypervisorHost)
         }
-        _ => machine.look(closely, until).await.map(Box::new).map(ProbeData::HypervisorVm),
+        _ => vm.probe(bypass_cache, deadline).await.map(Box::new).map(ProbeData::HypervisorVm),
     };
-    answer.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }

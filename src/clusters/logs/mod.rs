@@ -1,20 +1,20 @@
-//! The log lines that machines send: Talos's `machine.logging` and `KmsgLogConfig`, JSON lines over TCP and UDP.
+//! Receives and stores node logs: Talos's `machine.logging` and `KmsgLogConfig`, JSON lines over TCP and UDP.
 //!
-//! The [`Receiver`] writes them into the folder `logs` beside the journal. Everybody else reads that folder, so nobody
-//! waits for the receiver, and the lines can be read without a daemon:
+//! The [`LogReceiver`] writes the lines to the `logs` directory next to the journal. All other code reads that
+//! directory, so no reader waits for the receiver, and the lines can be read without a daemon:
 //!
 //! | path | content |
 //! |---|---|
 //! | `nodes/CLUSTER/NODE/` | the lines from the addresses of one node |
 //! | `unknown/` | the lines from all other addresses |
-//! | `incidents/CLUSTER/INCIDENT/NODE/` | a copy of the lines around an incident ([`Keeper`]) |
+//! | `incidents/CLUSTER/INCIDENT/NODE/` | a copy of the lines around an incident ([`IncidentLogArchiver`]) |
 //! | `listening` | locked while a receiver works; written when it began |
 //!
-//! Each of these folders has files `kernel.NUMBER.jsonl` and `services.NUMBER.jsonl`, with one [`Line`] a line. Anybody
-//! on the network can send a line, so only its address says whose it is. Not here: what a line means
-//! (`observe::poll::logs`).
+//! Each of these directories contains the files `kernel.NUMBER.jsonl` and `services.NUMBER.jsonl`, with one [`LogLine`]
+//! per line. Any host on the network can send a line, so only the source address identifies the node. Lines are
+//! interpreted in `observe::poll::logs`.
 
-mod keep;
+mod archive;
 mod line;
 mod read;
 mod receive;
@@ -29,191 +29,190 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-pub use keep::{Incident, Keeper};
-pub use line::{Kernel, Line, Stream};
-pub use read::Lines;
-pub use receive::Receiver;
-pub use senders::Senders;
+pub use archive::{ArchivedIncident, IncidentLogArchiver};
+pub use line::{KernelLogFields, LogLine, LogStream};
+pub use read::LogReader;
+pub use receive::LogReceiver;
+pub use senders::SenderRegistry;
 
-/// The folder with all received lines.
+/// The root directory of all received logs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Folder(PathBuf);
+pub struct LogDirectory(PathBuf);
 
-/// The folder with the lines of one node, or of all unknown senders.
+/// The log directory of one node, or of all unknown senders.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Log(PathBuf);
+pub struct NodeLog(PathBuf);
 
-impl Folder {
-    /// The one in this journal's folder.
+impl LogDirectory {
+    /// Returns the log directory inside the journal directory.
     #[must_use]
-    pub fn beside(journal: &Path) -> Folder {
-        Folder(journal.join("logs"))
+    pub fn in_journal_dir(journal: &Path) -> LogDirectory {
+        LogDirectory(journal.join("logs"))
     }
 
-    /// The lines of a node.
     #[must_use]
-    pub fn node(&self, cluster: &str, node: &str) -> Log {
-        Log(self.all_nodes().join(file_name(cluster)).join(file_name(node)))
+    pub fn node_log(&self, cluster: &str, node_log: &str) -> NodeLog {
+        NodeLog(self.nodes_dir().join(encode_file_name(cluster)).join(encode_file_name(node_log)))
     }
 
-    /// The lines from addresses that belong to no node.
+    /// Returns the log for addresses that belong to no node.
     #[must_use]
-    pub fn unknown(&self) -> Log {
-        Log(self.0.join("unknown"))
+    pub fn unknown_senders_log(&self) -> NodeLog {
+        NodeLog(self.0.join("unknown"))
     }
 
-    /// The nodes of a cluster that have lines here, by name.
+    /// Lists the node logs of a cluster, sorted by node name.
     ///
     /// # Errors
-    /// The folder cannot be read.
-    pub fn nodes(&self, cluster: &str) -> io::Result<Vec<(String, Log)>> {
-        logs_in(&self.all_nodes().join(file_name(cluster)))
+    /// The directory cannot be read.
+    pub fn list_node_logs(&self, cluster: &str) -> io::Result<Vec<(String, NodeLog)>> {
+        list_logs(&self.nodes_dir().join(encode_file_name(cluster)))
     }
 
-    /// The nodes whose lines were kept with an incident, by name.
+    /// Lists the node logs archived for an incident, sorted by node name.
     ///
     /// # Errors
-    /// The folder cannot be read.
-    pub fn kept(&self, cluster: &str, incident: &str) -> io::Result<Vec<(String, Log)>> {
-        logs_in(&self.incident(cluster, incident))
+    /// The directory cannot be read.
+    pub fn list_incident_logs(&self, cluster: &str, incident: &str) -> io::Result<Vec<(String, NodeLog)>> {
+        list_logs(&self.incident_dir(cluster, incident))
     }
 
-    /// Since when a receiver works, Unix milliseconds; `None`: none does now.
+    /// Returns when the running receiver started, in Unix milliseconds, or `None` if no receiver is running.
     ///
     /// # Errors
-    /// The folder cannot be read.
-    pub fn received_since(&self) -> io::Result<Option<i64>> {
-        let Some(mark) = present(File::open(self.mark()))? else { return Ok(None) };
-        match mark.try_lock_shared() {
+    /// The directory cannot be read.
+    pub fn receiving_since_ms(&self) -> io::Result<Option<i64>> {
+        let Some(lock_file) = ignore_not_found(File::open(self.lock_path()))? else { return Ok(None) };
+        match lock_file.try_lock_shared() {
             Ok(()) => Ok(None),
-            Err(TryLockError::WouldBlock) => Ok(Some(modified_ms(&mark.metadata()?))),
+            Err(TryLockError::WouldBlock) => Ok(Some(modified_ms(&lock_file.metadata()?))),
             Err(TryLockError::Error(error)) => Err(error),
         }
     }
 
-    fn all_nodes(&self) -> PathBuf {
+    fn nodes_dir(&self) -> PathBuf {
         self.0.join("nodes")
     }
 
-    fn all_incidents(&self) -> PathBuf {
+    fn incidents_dir(&self) -> PathBuf {
         self.0.join("incidents")
     }
 
-    fn incident(&self, cluster: &str, incident: &str) -> PathBuf {
-        self.all_incidents().join(file_name(cluster)).join(file_name(incident))
+    fn incident_dir(&self, cluster: &str, incident_dir: &str) -> PathBuf {
+        self.incidents_dir().join(encode_file_name(cluster)).join(encode_file_name(incident_dir))
     }
 
-    fn mark(&self) -> PathBuf {
+    fn lock_path(&self) -> PathBuf {
         self.0.join("listening")
     }
 
-    /// Creates a folder below this one. A journal's folder that somebody removed stays removed: the daemon must notice.
-    fn make(&self, below: &Path) -> io::Result<()> {
+    /// Creates a subdirectory. Does not recreate a deleted journal directory, because the daemon must detect the
+    /// deletion.
+    fn create_subdir(&self, subdir: &Path) -> io::Result<()> {
         defib_base::private_files::parent_dir(&self.0).metadata()?;
-        defib_base::private_files::create_dir_all(below)
+        defib_base::private_files::create_dir_all(subdir)
     }
 }
 
-impl AsRef<Path> for Folder {
+impl AsRef<Path> for LogDirectory {
     fn as_ref(&self) -> &Path {
         &self.0
     }
 }
 
-impl AsRef<Path> for Log {
+impl AsRef<Path> for NodeLog {
     fn as_ref(&self) -> &Path {
         &self.0
     }
 }
 
-impl Log {
-    /// When its last line came, Unix milliseconds; `None`: it has no line.
+impl NodeLog {
+    /// Returns when the last line arrived, in Unix milliseconds, or `None` if the log is empty.
     ///
     /// # Errors
-    /// The folder cannot be read.
-    pub fn last_ms(&self) -> io::Result<Option<i64>> {
+    /// The directory cannot be read.
+    pub fn last_received_ms(&self) -> io::Result<Option<i64>> {
         let mut last = None;
-        for stream in Stream::ALL {
-            let Some(number) = self.numbers(stream)?.pop() else { continue };
-            last = last.max(present(self.file(stream, number).metadata())?.as_ref().map(modified_ms));
+        for stream in LogStream::ALL {
+            let Some(number) = self.segment_numbers(stream)?.pop() else { continue };
+            last = last.max(ignore_not_found(self.segment_path(stream, number).metadata())?.as_ref().map(modified_ms));
         }
         Ok(last)
     }
 
-    /// The size of its files.
+    /// Returns the total size of the log's files.
     ///
     /// # Errors
-    /// The folder cannot be read.
-    pub fn bytes(&self) -> io::Result<u64> {
-        Ok(entries(&self.0)?.iter().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum())
+    /// The directory cannot be read.
+    pub fn size_bytes(&self) -> io::Result<u64> {
+        Ok(list_dir(&self.0)?.iter().filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum())
     }
 
-    fn file(&self, stream: Stream, number: u64) -> PathBuf {
+    fn segment_path(&self, stream: LogStream, number: u64) -> PathBuf {
         self.0.join(format!("{}.{number}.jsonl", stream.name()))
     }
 
-    /// The numbers of a stream's files, the oldest first.
-    fn numbers(&self, stream: Stream) -> io::Result<Vec<u64>> {
-        let number = |file: &PathBuf| {
+    /// Returns the numbers of a stream's segment files, oldest first.
+    fn segment_numbers(&self, stream: LogStream) -> io::Result<Vec<u64>> {
+        let parse_number = |file: &PathBuf| {
             let name = file.file_name()?.to_str()?.strip_prefix(stream.name())?;
             name.strip_prefix('.')?.strip_suffix(".jsonl")?.parse().ok()
         };
-        let mut numbers: Vec<u64> = entries(&self.0)?.iter().filter_map(number).collect();
+        let mut numbers: Vec<u64> = list_dir(&self.0)?.iter().filter_map(parse_number).collect();
         numbers.sort_unstable();
         Ok(numbers)
     }
 }
 
-/// A name as one part of a path. The usual names of clusters and nodes stay as they are.
-fn file_name(name: &str) -> String {
-    let mut plain = String::new();
-    for (at, byte) in name.bytes().enumerate() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_') || byte == b'.' && at > 0 {
-            plain.push(char::from(byte));
+/// Percent-encodes a name for use as a path component. Typical cluster and node names are unchanged.
+fn encode_file_name(name: &str) -> String {
+    let mut encoded = String::new();
+    for (index, byte) in name.bytes().enumerate() {
+        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_') || byte == b'.' && index > 0 {
+            encoded.push(char::from(byte));
         } else {
             // Writing to a string cannot fail.
-            let _ = write!(plain, "%{byte:02X}");
+            let _ = write!(encoded, "%{byte:02X}");
         }
     }
-    plain
+    encoded
 }
 
-fn logs_in(folder: &Path) -> io::Result<Vec<(String, Log)>> {
-    let named = |path: PathBuf| Some((path.file_name()?.to_str()?.to_owned(), Log(path)));
-    Ok(entries(folder)?.into_iter().filter(|path| path.is_dir()).filter_map(named).collect())
+fn list_logs(dir: &Path) -> io::Result<Vec<(String, NodeLog)>> {
+    let with_name = |path: PathBuf| Some((path.file_name()?.to_str()?.to_owned(), NodeLog(path)));
+    Ok(list_dir(dir)?.into_iter().filter(|path| path.is_dir()).filter_map(with_name).collect())
 }
 
-/// What a folder contains, by name; nothing if there is no such folder.
-fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let entries = present(std::fs::read_dir(folder))?.into_iter().flatten();
+/// Returns a directory's entries sorted by name, or an empty list if the directory does not exist.
+fn list_dir(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = ignore_not_found(std::fs::read_dir(dir))?.into_iter().flatten();
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)
 }
 
-/// The folders two levels below this one.
-fn two_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut all = Vec::new();
-    for (_, above) in logs_in(folder)? {
-        all.extend(logs_in(&above.0)?.into_iter().map(|(_, below)| below.0));
+fn second_level_dirs(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut dirs = Vec::new();
+    for (_, parent) in list_logs(dir)? {
+        dirs.extend(list_logs(&parent.0)?.into_iter().map(|(_, child)| child.0));
     }
-    Ok(all)
+    Ok(dirs)
 }
 
-/// `None` for what is not there. The receiver deletes old files at any time.
-fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+/// Maps `NotFound` to `None`. The receiver may delete old files at any time.
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
     }
 }
 
-fn modified_ms(file: &Metadata) -> i64 {
-    let since = file.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    since.and_then(|since| i64::try_from(since.as_millis()).ok()).unwrap_or(0)
+fn modified_ms(metadata: &Metadata) -> i64 {
+    let since_epoch = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    since_epoch.and_then(|since_epoch| i64::try_from(since_epoch.as_millis()).ok()).unwrap_or(0)
 }
 
-/// What a file of this size takes of the disk: whole blocks.
-fn on_disk(bytes: u64) -> u64 {
+/// Rounds a file size up to whole disk blocks.
+fn disk_usage(bytes: u64) -> u64 {
     bytes.next_multiple_of(4_096)
 }

@@ -1,71 +1,71 @@
-//! Reads the lines of a [`Log`] while the receiver appends to its files and deletes the old ones.
+//! Reads the lines of a [`NodeLog`] while the receiver appends to its files and deletes the old ones.
 //!
-//! Only whole lines are read. A line that a crash has cut is skipped.
+//! Only complete lines are read. A line truncated by a crash is skipped.
 
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 
-use super::{Line, Log, Stream, modified_ms, present};
+use super::{LogLine, LogStream, NodeLog, ignore_not_found, modified_ms};
 
-/// The most bytes that are read at once. This is many times the longest line.
-const READ_MAX: u64 = 128 * 1_024;
-/// A file's time may be a little earlier than that of its last line.
-const COARSE_MS: i64 = 2_000;
+/// Maximum size of one read. Many times the size of the longest line.
+const MAX_READ_BYTES: u64 = 128 * 1_024;
+/// A file's modification time may be slightly earlier than the time of its last line.
+const MTIME_TOLERANCE_MS: i64 = 2_000;
 
-/// Lines in the order in which they came. After its end it goes on with the lines that have come since.
+/// Iterates over lines in arrival order. After returning `None`, it resumes with lines received since.
 #[derive(Debug)]
-pub struct Lines(Vec<Place>);
+pub struct LogReader(Vec<StreamCursor>);
 
-/// How far one stream was read.
+/// The read position in one stream.
 #[derive(Debug)]
-struct Place {
-    log: Log,
-    stream: Stream,
+struct StreamCursor {
+    log: NodeLog,
+    stream: LogStream,
     since_ms: i64,
-    number: u64,
+    segment_number: u64,
     offset: u64,
-    ready: VecDeque<Line>,
-    /// The files had no more lines at the last look.
-    ended: bool,
+    buffered: VecDeque<LogLine>,
+    /// The last read found no more lines.
+    at_end: bool,
 }
 
-impl Log {
-    /// The lines of these streams that came at `since_ms` or later.
+impl NodeLog {
+    /// Returns a reader for the lines of `streams` that arrived at or after `since_ms`.
     #[must_use]
-    pub fn since(&self, streams: &[Stream], since_ms: i64) -> Lines {
-        let place = |&stream: &Stream| Place {
+    pub fn read_since(&self, streams: &[LogStream], since_ms: i64) -> LogReader {
+        let new_cursor = |&stream: &LogStream| StreamCursor {
             log: self.clone(),
             stream,
             since_ms,
-            number: 0,
+            segment_number: 0,
             offset: 0,
-            ready: VecDeque::new(),
-            ended: false,
+            buffered: VecDeque::new(),
+            at_end: false,
         };
-        Lines(streams.iter().map(place).collect())
+        LogReader(streams.iter().map(new_cursor).collect())
     }
 
-    /// All its lines.
     #[must_use]
-    pub fn lines(&self) -> Lines {
-        self.since(&Stream::ALL, i64::MIN)
+    pub fn read_all(&self) -> LogReader {
+        self.read_since(&LogStream::ALL, i64::MIN)
     }
 }
 
-impl Lines {
+impl LogReader {
     /// Skips all but the last `bytes` of each stream.
     ///
     /// # Errors
-    /// The folder cannot be read.
-    pub fn tail(mut self, bytes: u64) -> io::Result<Lines> {
-        for place in &mut self.0 {
-            let mut left = bytes;
-            for number in place.log.numbers(place.stream)?.into_iter().rev() {
-                let size = present(place.log.file(place.stream, number).metadata())?.map_or(0, |file| file.len());
-                (place.number, place.offset) = (number, size.saturating_sub(left));
-                left = left.saturating_sub(size);
-                if left == 0 {
+    /// The directory cannot be read.
+    pub fn tail(mut self, bytes: u64) -> io::Result<LogReader> {
+        for cursor in &mut self.0 {
+            let mut remaining = bytes;
+            for number in cursor.log.segment_numbers(cursor.stream)?.into_iter().rev() {
+                let size = ignore_not_found(cursor.log.segment_path(cursor.stream, number).metadata())?
+                    .map_or(0, |file| file.len());
+                (cursor.segment_number, cursor.offset) = (number, size.saturating_sub(remaining));
+                remaining = remaining.saturating_sub(size);
+                if remaining == 0 {
                     break;
                 }
             }
@@ -74,53 +74,56 @@ impl Lines {
     }
 }
 
-impl Iterator for Lines {
-    type Item = io::Result<Line>;
+impl Iterator for LogReader {
+    type Item = io::Result<LogLine>;
 
-    fn next(&mut self) -> Option<io::Result<Line>> {
-        for place in &mut self.0 {
-            while place.ready.is_empty() && !place.ended {
-                match place.read() {
-                    Ok(more) => place.ended = !more,
+    fn next(&mut self) -> Option<io::Result<LogLine>> {
+        for cursor in &mut self.0 {
+            while cursor.buffered.is_empty() && !cursor.at_end {
+                match cursor.read_chunk() {
+                    Ok(has_more) => cursor.at_end = !has_more,
                     Err(error) => return Some(Err(error)),
                 }
             }
         }
-        let waiting = self.0.iter_mut().filter_map(|place| Some((place.ready.front()?.at_ms, place)));
-        let line = waiting.min_by_key(|(at_ms, _)| *at_ms).and_then(|(_, place)| place.ready.pop_front());
+        let heads = self.0.iter_mut().filter_map(|cursor| Some((cursor.buffered.front()?.received_ms, cursor)));
+        let line =
+            heads.min_by_key(|(received_ms, _)| *received_ms).and_then(|(_, cursor)| cursor.buffered.pop_front());
         if line.is_none() {
-            self.0.iter_mut().for_each(|place| place.ended = false);
+            self.0.iter_mut().for_each(|cursor| cursor.at_end = false);
         }
         line.map(Ok)
     }
 }
 
-impl Place {
-    /// Reads the next piece. Returns whether there was one.
-    fn read(&mut self) -> io::Result<bool> {
-        // The list comes first: a file that has a successor in it gets no more lines.
-        let (numbers, first) = (self.log.numbers(self.stream)?, self.number);
+impl StreamCursor {
+    /// Reads the next chunk. Returns `false` if there is none.
+    fn read_chunk(&mut self) -> io::Result<bool> {
+        // List the segments before reading: a segment with a successor in the list receives no more lines.
+        let (numbers, first) = (self.log.segment_numbers(self.stream)?, self.segment_number);
         for number in numbers.into_iter().filter(|number| *number >= first) {
-            if number > self.number {
-                (self.number, self.offset) = (number, 0);
+            if number > self.segment_number {
+                (self.segment_number, self.offset) = (number, 0);
             }
-            let Some(mut file) = present(File::open(self.log.file(self.stream, number)))? else { continue };
-            if modified_ms(&file.metadata()?) < self.since_ms.saturating_sub(COARSE_MS) {
+            let Some(mut file) = ignore_not_found(File::open(self.log.segment_path(self.stream, number)))? else {
+                continue;
+            };
+            if modified_ms(&file.metadata()?) < self.since_ms.saturating_sub(MTIME_TOLERANCE_MS) {
                 continue;
             }
             let mut bytes = Vec::new();
             file.seek(SeekFrom::Start(self.offset))?;
-            file.take(READ_MAX).read_to_end(&mut bytes)?;
-            let whole = match bytes.iter().rposition(|byte| *byte == b'\n') {
+            file.take(MAX_READ_BYTES).read_to_end(&mut bytes)?;
+            let complete_len = match bytes.iter().rposition(|byte| *byte == b'\n') {
                 Some(end) => end + 1,
-                // No line of the receiver is so long.
-                None if bytes.len() as u64 == READ_MAX => bytes.len(),
+                // The receiver never writes a line this long.
+                None if bytes.len() as u64 == MAX_READ_BYTES => bytes.len(),
                 None => continue,
             };
-            self.offset += whole as u64;
-            let text = String::from_utf8_lossy(&bytes[..whole]);
-            let lines = text.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok());
-            self.ready.extend(lines.filter(|line| line.at_ms >= self.since_ms));
+            self.offset += complete_len as u64;
+            let text = String::from_utf8_lossy(&bytes[..complete_len]);
+            let lines = text.lines().filter_map(|line| serde_json::from_str::<LogLine>(line).ok());
+            self.buffered.extend(lines.filter(|line| line.received_ms >= self.since_ms));
             return Ok(true);
         }
         Ok(false)

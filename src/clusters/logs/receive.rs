@@ -1,8 +1,8 @@
-//! Listens for TCP and UDP, and hands the lines to the store.
+//! Listens on TCP and UDP and passes log lines to the store.
 //!
-//! Each node has its own allowance of bytes and of connections, and all unknown senders share a small one. Beyond it,
-//! TCP is read more slowly, and UDP is dropped. The receiver writes to the disk itself, so it needs a thread of its
-//! own: if the disk hangs, the senders wait, and nobody else does.
+//! Each node has its own byte rate and connection limits, and all unknown senders share small ones. Above the rate
+//! limit, TCP is throttled and UDP is dropped. The receiver does blocking disk writes, so it needs a dedicated thread:
+//! if the disk hangs, only the senders wait.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,211 +23,219 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
-use super::senders::Node;
-use super::store::Store;
-use super::{Folder, Line, Senders, present};
+use super::senders::SenderNode;
+use super::store::LogStore;
+use super::{LogDirectory, LogLine, SenderRegistry, ignore_not_found};
 
-/// A longer line is dropped. Talos itself reads no longer one from a service.
-pub(super) const LINE_MAX: usize = 64 * 1_024;
-/// The most bytes that are read from a connection at once.
-const READ_MAX: usize = 16 * 1_024;
-/// A line counts for so many bytes more than it has, so that short lines are limited, too.
-const LINE_COSTS: u64 = 128;
-/// So many skipped bytes of a line that is too long count as one: skipping costs little.
-const SKIPPED_PER_BYTE: u64 = 1_024;
-/// The most connections of all senders together.
-const CONNECTIONS_MAX: usize = 1_024;
-/// While that limit is reached, the warning is repeated this often.
-const WARN_EVERY: Duration = Duration::from_secs(600);
-/// The receive buffer that is asked for: UDP has no other protection against a burst.
-const UDP_BUFFER: usize = 4 << 20;
-/// A connection is probed after this much silence, because a machine that was reset does not close it.
+/// Longer lines are dropped. Talos applies the same limit when it reads from a service.
+pub(super) const MAX_LINE_BYTES: usize = 64 * 1_024;
+/// Maximum size of one read from a connection.
+const MAX_READ_BYTES: usize = 16 * 1_024;
+/// Fixed cost added to each line, so that short lines are rate-limited too.
+const LINE_OVERHEAD_BYTES: u64 = 128;
+/// Number of skipped bytes of an oversized line that count as one byte, because skipping is cheap.
+const SKIP_COST_DIVISOR: u64 = 1_024;
+/// Connection limit for all senders together.
+const MAX_CONNECTIONS: usize = 1_024;
+/// Interval between warnings while the connection limit is reached.
+const WARN_INTERVAL: Duration = Duration::from_secs(600);
+/// Requested receive buffer size. UDP has no other protection against bursts.
+const UDP_BUFFER_BYTES: usize = 4 << 20;
+/// Idle time before TCP keepalive probes start. A machine that was reset does not close its connections.
 const KEEPALIVE: Duration = Duration::from_secs(60);
-/// The wait after a socket has failed.
-const AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// How often the folder is tended.
-const TEND_EVERY: Duration = Duration::from_secs(2);
-/// What is known of a sender is forgotten after this much silence.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
+/// Delay after a socket error.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
+/// A sender's rate limit state is discarded after this idle time.
+const SENDER_IDLE_TTL: Duration = Duration::from_secs(3_600);
 
-/// What one node may send, or all unknown senders together. TCP and UDP count apart, because a forged packet must not
-/// slow a connection down.
+/// The limits for one node, or for all unknown senders together. TCP and UDP are counted separately, because a spoofed
+/// packet must not throttle a connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Allowance {
+pub(super) struct SenderLimits {
     pub(super) bytes_per_s: u64,
-    pub(super) bytes_at_once: u64,
-    pub(super) connections: usize,
+    pub(super) burst_bytes: u64,
+    pub(super) max_connections: usize,
 }
 
-/// A control plane writes some 5 kB a second. At its first connection Talos sends up to 1 MiB of each service's log. It
-/// has one connection for its services and one for its kernel, and leaves both behind when it is reset.
-pub(super) const OF_A_NODE: Allowance = Allowance { bytes_per_s: 256 << 10, bytes_at_once: 8 << 20, connections: 4 };
-pub(super) const OF_UNKNOWN: Allowance = Allowance { bytes_per_s: 32 << 10, bytes_at_once: 256 << 10, connections: 32 };
+/// A control plane node writes about 5 kB/s. On its first connection Talos sends up to 1 MiB of each service's log. A
+/// node has one connection for its services and one for its kernel, and leaves both open when it is reset.
+pub(super) const NODE_LIMITS: SenderLimits =
+    SenderLimits { bytes_per_s: 256 << 10, burst_bytes: 8 << 20, max_connections: 4 };
+pub(super) const UNKNOWN_SENDER_LIMITS: SenderLimits =
+    SenderLimits { bytes_per_s: 32 << 10, burst_bytes: 256 << 10, max_connections: 32 };
 
-impl Allowance {
-    fn of(node: Option<&Node>) -> Allowance {
-        if node.is_some() { OF_A_NODE } else { OF_UNKNOWN }
+impl SenderLimits {
+    fn for_node(node: Option<&SenderNode>) -> SenderLimits {
+        if node.is_some() { NODE_LIMITS } else { UNKNOWN_SENDER_LIMITS }
     }
 }
 
-/// Receives the lines of all machines.
+/// Receives the log lines of all nodes.
 #[derive(Debug)]
-pub struct Receiver {
+pub struct LogReceiver {
     listen: SocketAddr,
     bytes_max: u64,
     pub(super) connections_max: usize,
-    folder: Folder,
-    senders: Senders,
+    log_dir: LogDirectory,
+    senders: SenderRegistry,
     clock: Clock,
-    net: SubsystemHealthReporter,
-    state: Mutex<State>,
+    health: SubsystemHealthReporter,
+    state: Mutex<ReceiverState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
-    /// `None`: all unknown senders.
-    accounts: BTreeMap<Option<Node>, Account>,
-    /// `None`: it could not be opened yet.
-    store: Option<Store>,
-    /// The locked file that shows readers that lines can arrive. Without it, no node is blamed for its silence.
-    mark: Option<File>,
-    /// The last write has failed.
-    failed: bool,
+struct ReceiverState {
+    /// The key `None` stands for all unknown senders.
+    sender_states: BTreeMap<Option<SenderNode>, SenderState>,
+    /// `None` until the store has been opened.
+    store: Option<LogStore>,
+    /// The lock that tells readers that lines can arrive. Without it, no node is reported for sending no logs.
+    lock_file: Option<File>,
+    /// Whether the last write failed.
+    write_failed: bool,
 }
 
 #[derive(Debug, Default)]
-struct Account {
-    tcp: Used,
-    udp: Used,
-    /// The lines that were dropped since the last one that was kept.
+struct SenderState {
+    tcp: LeakyBucket,
+    udp: LeakyBucket,
+    /// Number of lines dropped since the last stored line.
     dropped: u64,
-    /// The log has a warning about this sender.
+    /// Whether a warning about this sender has been logged.
     warned: bool,
 }
 
-/// The bytes that a sender has used of its allowance.
+/// A sender's usage of its byte rate limit.
 #[derive(Debug, Default)]
-struct Used {
+struct LeakyBucket {
     bytes: u64,
-    at: MonotonicTime,
+    updated_at: MonotonicTime,
 }
 
-impl Used {
-    /// Adds bytes. Returns how long it takes until the sender is within its allowance again.
-    fn add(&mut self, bytes: u64, allowance: Allowance, now: MonotonicTime) -> Duration {
-        let earned = now.0.saturating_sub(self.at.0).saturating_mul(allowance.bytes_per_s) / 1_000;
-        (self.bytes, self.at) = (self.bytes.saturating_sub(earned).saturating_add(bytes), now);
-        let over = self.bytes.saturating_sub(allowance.bytes_at_once);
-        Duration::from_millis(over.saturating_mul(1_000).div_ceil(allowance.bytes_per_s))
+impl LeakyBucket {
+    /// Adds bytes. Returns how long until the sender is within its limit again.
+    fn add(&mut self, bytes: u64, limits: SenderLimits, now: MonotonicTime) -> Duration {
+        let drained = now.0.saturating_sub(self.updated_at.0).saturating_mul(limits.bytes_per_s) / 1_000;
+        (self.bytes, self.updated_at) = (self.bytes.saturating_sub(drained).saturating_add(bytes), now);
+        let excess = self.bytes.saturating_sub(limits.burst_bytes);
+        Duration::from_millis(excess.saturating_mul(1_000).div_ceil(limits.bytes_per_s))
     }
 }
 
-impl Receiver {
-    /// A receiver that does not listen yet.
+impl LogReceiver {
+    /// Creates a receiver. Does not bind any socket.
     #[must_use]
-    pub fn new(logs: LogReceiverConfig, folder: Folder, senders: Senders, clock: Clock) -> Receiver {
+    pub fn new(logs: LogReceiverConfig, log_dir: LogDirectory, senders: SenderRegistry, clock: Clock) -> LogReceiver {
         let LogReceiverConfig { listen, max_bytes: bytes_max } = logs;
-        let net = SubsystemHealthReporter::new(SubsystemKind::Logs, &listen.to_string());
-        let connections_max = CONNECTIONS_MAX;
-        Receiver { listen, bytes_max, connections_max, folder, senders, clock, net, state: Mutex::default() }
+        let health = SubsystemHealthReporter::new(SubsystemKind::Logs, &listen.to_string());
+        let connections_max = MAX_CONNECTIONS;
+        LogReceiver { listen, bytes_max, connections_max, log_dir, senders, clock, health, state: Mutex::default() }
     }
 
-    /// Receives until it is dropped. It waits for an address that is taken, or does not exist yet.
+    /// Receives until the future is dropped. Retries while the address is in use or does not exist yet.
     pub async fn run(self) -> Infallible {
         let (tcp, udp) = loop {
             match tokio::try_join!(TcpListener::bind(self.listen), UdpSocket::bind(self.listen)) {
-                Ok(both) => break both,
-                Err(error) => self.report(Some(format!("defib cannot listen there: {error}"))),
+                Ok(sockets) => break sockets,
+                Err(error) => self.report_health(Some(format!("defib cannot listen there: {error}"))),
             }
-            sleep(AGAIN_AFTER).await;
+            sleep(RETRY_DELAY).await;
         };
-        // The system grants what it allows.
-        let _ = SockRef::from(&udp).set_recv_buffer_size(UDP_BUFFER);
-        let this = Arc::new(self);
+        // Best effort: the kernel caps the size.
+        let _ = SockRef::from(&udp).set_recv_buffer_size(UDP_BUFFER_BYTES);
+        let receiver = Arc::new(self);
         tokio::select! {
             biased;
-            never = this.tend() => never,
-            never = this.connections(tcp) => never,
-            never = this.packets(udp) => never,
+            never = receiver.run_maintenance() => never,
+            never = receiver.accept_connections(tcp) => never,
+            never = receiver.receive_datagrams(udp) => never,
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, ReceiverState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn report(&self, why: Option<String>) {
-        if self.net.report(why.clone()) {
-            match why {
-                Some(why) => tracing::error!(listen = %self.listen, "logs are not received: {why}"),
+    fn report_health(&self, error: Option<String>) {
+        if self.health.report(error.clone()) {
+            match error {
+                Some(error) => tracing::error!(listen = %self.listen, "logs are not received: {error}"),
                 None => tracing::warn!(listen = %self.listen, "logs are received again"),
             }
         }
     }
 
-    /// Opens the store, deletes old files, and shows readers whether lines can arrive.
-    async fn tend(&self) -> Infallible {
+    /// Opens the store, deletes expired files, and maintains the lock that tells readers whether lines can arrive.
+    async fn run_maintenance(&self) -> Infallible {
         loop {
             {
-                let (mut state, now) = (self.state(), self.clock.now());
-                state.accounts.retain(|_, one| now.mono.since(one.tcp.at.max(one.udp.at)) < FORGOTTEN_AFTER);
-                match self.prepare(&mut state, now.wall.0) {
-                    Err(error) => self.cannot_write(&mut state, &error),
-                    Ok(()) if state.failed => {}
-                    Ok(()) => self.report(None),
+                let (mut state, now) = (self.lock_state(), self.clock.now());
+                state.sender_states.retain(|_, sender| {
+                    now.mono.since(sender.tcp.updated_at.max(sender.udp.updated_at)) < SENDER_IDLE_TTL
+                });
+                match self.prepare_store(&mut state, now.wall.0) {
+                    Err(error) => self.report_write_error(&mut state, &error),
+                    Ok(()) if state.write_failed => {}
+                    Ok(()) => self.report_health(None),
                 }
             }
-            sleep(TEND_EVERY).await;
+            sleep(MAINTENANCE_INTERVAL).await;
         }
     }
 
-    fn prepare(&self, state: &mut State, now_ms: i64) -> io::Result<()> {
+    fn prepare_store(&self, state: &mut ReceiverState, now_ms: i64) -> io::Result<()> {
         let store = match &mut state.store {
             Some(store) => store,
-            none => none.insert(Store::open(&self.folder, self.bytes_max)?),
+            none => none.insert(LogStore::open(&self.log_dir, self.bytes_max)?),
         };
-        store.expire(now_ms)?;
-        let path = self.folder.mark();
-        if !state.failed && (state.mark.is_none() || !path.exists()) {
-            self.folder.make(self.folder.as_ref())?;
-            present(std::fs::remove_file(&path))?;
-            let mark = private_files::create_new(&path)?;
-            // A reader holds it only for a moment.
-            mark.lock()?;
-            state.mark = Some(mark);
+        store.delete_expired(now_ms)?;
+        let path = self.log_dir.lock_path();
+        if !state.write_failed && (state.lock_file.is_none() || !path.exists()) {
+            self.log_dir.create_subdir(self.log_dir.as_ref())?;
+            ignore_not_found(std::fs::remove_file(&path))?;
+            let lock_file = private_files::create_new(&path)?;
+            // Readers hold the lock only briefly.
+            lock_file.lock()?;
+            state.lock_file = Some(lock_file);
         }
         Ok(())
     }
 
-    fn cannot_write(&self, state: &mut State, error: &io::Error) {
-        state.mark = None;
-        self.report(Some(format!("defib cannot write in {}: {error}", self.folder.as_ref().display())));
+    fn report_write_error(&self, state: &mut ReceiverState, error: &io::Error) {
+        state.lock_file = None;
+        self.report_health(Some(format!("defib cannot write in {}: {error}", self.log_dir.as_ref().display())));
     }
 
-    /// Takes connections. One beyond its sender's allowance ends that sender's oldest. One beyond the limit of all
-    /// senders ends the oldest of the lowest priority, or is closed if no priority is lower than its own.
-    async fn connections(self: &Arc<Self>, listener: TcpListener) -> Infallible {
+    /// Accepts connections. Above a sender's limit, that sender's oldest connection is closed. Above the global limit,
+    /// the oldest connection with the lowest priority is closed, or the new one if none has a lower priority.
+    async fn accept_connections(self: &Arc<Self>, listener: TcpListener) -> Infallible {
         let (mut tasks, mut open) = (JoinSet::new(), Vec::<(IpAddr, AbortHandle)>::new());
         let mut warned_at: Option<MonotonicTime> = None;
         loop {
             let Ok((stream, from)) = listener.accept().await else {
-                sleep(AGAIN_AFTER).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             };
             while tasks.try_join_next().is_some() {}
             open.retain(|(_, task)| !task.is_finished());
             let from = from.ip().to_canonical();
-            let node = self.senders.node(from).0;
-            let own: Vec<usize> = (0..open.len()).filter(|at| self.senders.node(open[*at].0).0 == node).collect();
-            if let Some(oldest) = own.first().filter(|_| own.len() >= Allowance::of(node.as_ref()).connections) {
+            let node = self.senders.resolve(from).0;
+            let same_sender: Vec<usize> =
+                (0..open.len()).filter(|index| self.senders.resolve(open[*index].0).0 == node).collect();
+            if let Some(oldest) = same_sender
+                .first()
+                .filter(|_| same_sender.len() >= SenderLimits::for_node(node.as_ref()).max_connections)
+            {
                 open.remove(*oldest).1.abort();
             }
             if open.len() >= self.connections_max {
-                let lowest = open.iter().enumerate().map(|(at, (from, _))| (self.senders.priority(*from), at)).min();
+                let lowest =
+                    open.iter().enumerate().map(|(index, (from, _))| (self.senders.priority(*from), index)).min();
                 let evicted = lowest.filter(|(priority, _)| *priority < self.senders.priority(from));
-                let evicted = evicted.map(|(_, at)| open.remove(at)).inspect(|(_, task)| task.abort());
+                let evicted = evicted.map(|(_, index)| open.remove(index)).inspect(|(_, task)| task.abort());
                 let (closed, now) = (evicted.map_or(from, |(address, _)| address), self.clock.tick());
-                if warned_at.is_none_or(|at| now.since(at) >= WARN_EVERY) {
+                if warned_at.is_none_or(|at| now.since(at) >= WARN_INTERVAL) {
                     warned_at = Some(now);
                     tracing::warn!(
                         limit = self.connections_max, %closed,
@@ -237,143 +245,146 @@ impl Receiver {
             }
             if open.len() < self.connections_max {
                 let _ = SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE));
-                open.push((from, tasks.spawn(Arc::clone(self).connection(stream, from))));
+                open.push((from, tasks.spawn(Arc::clone(self).read_connection(stream, from))));
             }
-            // The new connection is read before the next one can end it.
+            // Let the new connection be read before the next one can evict it.
             tokio::task::yield_now().await;
         }
     }
 
-    async fn connection(self: Arc<Self>, mut stream: TcpStream, from: IpAddr) {
-        let (mut bytes, mut splitter) = (vec![0; READ_MAX], Splitter::default());
+    async fn read_connection(self: Arc<Self>, mut stream: TcpStream, from: IpAddr) {
+        let (mut bytes, mut splitter) = (vec![0; MAX_READ_BYTES], LineSplitter::default());
         let mut cost = 0;
         loop {
-            let wait = self.charge(from, cost, |account| &mut account.tcp);
+            let wait = self.charge(from, cost, |sender| &mut sender.tcp);
             if !wait.is_zero() {
                 sleep(wait).await;
             }
-            let read = stream.read(&mut bytes).await.unwrap_or(0);
-            let mut batch = self.batch(from);
+            let len = stream.read(&mut bytes).await.unwrap_or(0);
+            let mut batch = self.new_batch(from);
             // The last line needs no line feed.
-            splitter.take(if read == 0 { b"\n" } else { &bytes[..read] }, &mut batch);
+            splitter.feed(if len == 0 { b"\n" } else { &bytes[..len] }, &mut batch);
             cost = batch.cost;
-            self.keep(batch);
-            if read == 0 {
-                self.charge(from, cost, |account| &mut account.tcp);
+            self.store_batch(batch);
+            if len == 0 {
+                self.charge(from, cost, |sender| &mut sender.tcp);
                 return;
             }
-            // Other senders have their turn, however fast this one writes.
+            // Yield so that a fast sender cannot starve the others.
             tokio::task::yield_now().await;
         }
     }
 
-    async fn packets(&self, socket: UdpSocket) -> Infallible {
-        let mut bytes = vec![0; LINE_MAX];
+    async fn receive_datagrams(&self, socket: UdpSocket) -> Infallible {
+        let mut bytes = vec![0; MAX_LINE_BYTES];
         loop {
-            let Ok((read, from)) = socket.recv_from(&mut bytes).await else {
-                sleep(AGAIN_AFTER).await;
+            let Ok((len, from)) = socket.recv_from(&mut bytes).await else {
+                sleep(RETRY_DELAY).await;
                 continue;
             };
             let from = from.ip().to_canonical();
-            let mut batch = self.batch(from);
-            if self.charge(from, 0, |account| &mut account.udp).is_zero() {
-                batch.take(&bytes[..read]);
-                self.charge(from, batch.cost, |account| &mut account.udp);
+            let mut batch = self.new_batch(from);
+            if self.charge(from, 0, |sender| &mut sender.udp).is_zero() {
+                batch.push_line(&bytes[..len]);
+                self.charge(from, batch.cost, |sender| &mut sender.udp);
             } else {
                 batch.dropped += 1;
             }
-            self.keep(batch);
+            self.store_batch(batch);
         }
     }
 
-    fn batch(&self, from: IpAddr) -> Batch {
-        Batch { from, at_ms: self.clock.now().wall.0, lines: Vec::new(), dropped: 0, cost: 0 }
+    fn new_batch(&self, from: IpAddr) -> LineBatch {
+        LineBatch { from, received_ms: self.clock.now().wall.0, lines: Vec::new(), dropped: 0, cost: 0 }
     }
 
-    /// Counts bytes against a sender's allowance. Returns how long it must wait.
-    fn charge(&self, from: IpAddr, bytes: u64, used: fn(&mut Account) -> &mut Used) -> Duration {
-        let node = self.senders.node(from).0;
-        let allowance = Allowance::of(node.as_ref());
-        used(self.state().accounts.entry(node).or_default()).add(bytes, allowance, self.clock.tick())
+    /// Counts bytes against a sender's rate limit. Returns how long the sender must wait.
+    fn charge(&self, from: IpAddr, bytes: u64, bucket: fn(&mut SenderState) -> &mut LeakyBucket) -> Duration {
+        let node = self.senders.resolve(from).0;
+        let limits = SenderLimits::for_node(node.as_ref());
+        bucket(self.lock_state().sender_states.entry(node).or_default()).add(bytes, limits, self.clock.tick())
     }
 
-    fn keep(&self, batch: Batch) {
-        let Batch { from, mut lines, dropped, .. } = batch;
-        let (node, from_vip) = self.senders.node(from);
-        let state = &mut *self.state();
-        let account = state.accounts.entry(node.clone()).or_default();
+    fn store_batch(&self, batch: LineBatch) {
+        let LineBatch { from, mut lines, dropped, .. } = batch;
+        let (node, from_vip) = self.senders.resolve(from);
+        let state = &mut *self.lock_state();
+        let sender = state.sender_states.entry(node.clone()).or_default();
         let lost = dropped + lines.iter().map(|line| line.dropped).sum::<u64>();
-        if lost > 0 && !std::mem::replace(&mut account.warned, true) {
+        if lost > 0 && !std::mem::replace(&mut sender.warned, true) {
             tracing::warn!(%from, "log lines are dropped: they are too many, too long, or not Talos's json_lines");
         }
         let (Some(first), Some(store)) = (lines.first_mut(), &mut state.store) else {
-            account.dropped += lost + lines.len() as u64;
+            sender.dropped += lost + lines.len() as u64;
             return;
         };
-        first.dropped += std::mem::replace(&mut account.dropped, dropped);
-        let before = first.dropped;
+        first.dropped += std::mem::replace(&mut sender.dropped, dropped);
+        let dropped_before = first.dropped;
         for line in &mut lines {
             line.from_vip = from_vip;
             // Unknown senders share an account, so the count may be another sender's.
             line.dropped *= u64::from(node.is_some());
         }
-        let log = node.map_or_else(|| self.folder.unknown(), |(cluster, name)| self.folder.node(&cluster, &name));
+        let log = node.map_or_else(
+            || self.log_dir.unknown_senders_log(),
+            |(cluster, name)| self.log_dir.node_log(&cluster, &name),
+        );
         let written = store.append(&log, &lines);
-        state.failed = written.is_err();
+        state.write_failed = written.is_err();
         if let Err(error) = written {
-            account.dropped += before + lines.len() as u64;
-            self.cannot_write(state, &error);
+            sender.dropped += dropped_before + lines.len() as u64;
+            self.report_write_error(state, &error);
         }
     }
 }
 
 /// The lines of one read.
-struct Batch {
+struct LineBatch {
     from: IpAddr,
-    at_ms: i64,
-    lines: Vec<Line>,
+    received_ms: i64,
+    lines: Vec<LogLine>,
     /// The lines that were dropped after the last of `lines`.
     dropped: u64,
-    /// What all of it counts against the sender's allowance.
+    /// The number of bytes charged against the sender's rate limit.
     cost: u64,
 }
 
-impl Batch {
-    fn take(&mut self, sent: &[u8]) {
-        self.cost += sent.len() as u64 + LINE_COSTS;
-        match Line::of(sent, self.from, self.at_ms) {
-            Some(line) => self.lines.push(Line { dropped: std::mem::take(&mut self.dropped), ..line }),
-            None => self.dropped += u64::from(!sent.trim_ascii().is_empty()),
+impl LineBatch {
+    fn push_line(&mut self, raw: &[u8]) {
+        self.cost += raw.len() as u64 + LINE_OVERHEAD_BYTES;
+        match LogLine::parse(raw, self.from, self.received_ms) {
+            Some(line) => self.lines.push(LogLine { dropped: std::mem::take(&mut self.dropped), ..line }),
+            None => self.dropped += u64::from(!raw.trim_ascii().is_empty()),
         }
     }
 }
 
-/// Cuts the bytes of a connection into lines.
+/// Splits a connection's byte stream into lines.
 #[derive(Default)]
-struct Splitter {
-    /// The line so far; at most [`LINE_MAX`].
+struct LineSplitter {
+    /// The line so far; at most [`MAX_LINE_BYTES`].
     line: Vec<u8>,
-    /// The line is too long, and its rest is skipped.
-    skips: bool,
+    /// Whether the rest of an oversized line is being skipped.
+    skipping: bool,
 }
 
-impl Splitter {
-    fn take(&mut self, bytes: &[u8], batch: &mut Batch) {
-        batch.cost += (bytes.len() as u64).div_ceil(SKIPPED_PER_BYTE);
-        if self.skips && !bytes.contains(&b'\n') {
+impl LineSplitter {
+    fn feed(&mut self, bytes: &[u8], batch: &mut LineBatch) {
+        batch.cost += (bytes.len() as u64).div_ceil(SKIP_COST_DIVISOR);
+        if self.skipping && !bytes.contains(&b'\n') {
             return;
         }
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            if !self.skips && self.line.len() + piece.len() > LINE_MAX {
-                (self.line, self.skips) = (Vec::new(), true);
+            if !self.skipping && self.line.len() + piece.len() > MAX_LINE_BYTES {
+                (self.line, self.skipping) = (Vec::new(), true);
                 batch.dropped += 1;
-                batch.cost += LINE_MAX as u64;
+                batch.cost += MAX_LINE_BYTES as u64;
             }
-            if !self.skips {
+            if !self.skipping {
                 self.line.extend_from_slice(piece);
             }
-            if piece.ends_with(b"\n") && !std::mem::take(&mut self.skips) {
-                batch.take(&std::mem::take(&mut self.line));
+            if piece.ends_with(b"\n") && !std::mem::take(&mut self.skipping) {
+                batch.push_line(&std::mem::take(&mut self.line));
             }
         }
     }

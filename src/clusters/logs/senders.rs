@@ -1,77 +1,79 @@
-//! Which node has which address.
+//! Maps source addresses to nodes.
 //!
-//! A configured address goes before one that defib has found. An address that two nodes claim belongs to neither. A
-//! node that holds the VIP may send from it, so the VIP counts for its holder.
+//! A configured address takes precedence over a discovered one. An address that two nodes claim belongs to neither. The
+//! VIP holder may send from the VIP, so the VIP maps to its holder.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A node by the names of its cluster and of itself.
-pub(super) type Node = (String, String);
+/// Cluster name and node name.
+pub(super) type SenderNode = (String, String);
 
-/// `None`: several nodes claim the address.
-type Owners = BTreeMap<IpAddr, Option<Node>>;
+/// The value is `None` if several nodes claim the address.
+type AddressOwners = BTreeMap<IpAddr, Option<SenderNode>>;
 
-/// Whose connection is closed first when the receiver is full: the lowest.
+/// When the receiver is full, connections with the lowest priority are closed first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Priority {
+pub(super) enum SenderPriority {
     Unknown,
     Worker,
     ControlPlane,
 }
 
-/// The addresses of the nodes. All clones share them, and no call waits for the disk.
+/// The addresses of the nodes, shared by all clones. No method performs disk I/O.
 ///
-/// Each call takes all addresses of its sort as `(cluster, node, address)`, in place of those before.
+/// Each setter takes `(cluster, node, address)` tuples and replaces all addresses of its kind.
 #[derive(Clone, Debug, Default)]
-pub struct Senders(Arc<Mutex<Addresses>>);
+pub struct SenderRegistry(Arc<Mutex<SenderAddresses>>);
 
 #[derive(Debug, Default)]
-struct Addresses {
-    configured: Owners,
-    vips: Owners,
-    found: Owners,
+struct SenderAddresses {
+    configured: AddressOwners,
+    vips: AddressOwners,
+    discovered: AddressOwners,
 }
 
-impl Senders {
-    /// The nodes of the configuration.
-    pub fn configured(&self, nodes: impl IntoIterator<Item = (String, String, IpAddr)>) {
-        self.addresses().configured = owners(nodes);
+impl SenderRegistry {
+    /// Sets the addresses of the configured nodes.
+    pub fn set_configured(&self, nodes: impl IntoIterator<Item = (String, String, IpAddr)>) {
+        self.lock_addresses().configured = index_by_address(nodes);
     }
 
-    /// The VIPs whose holders are known, each with its holder.
-    pub fn vips(&self, holders: impl IntoIterator<Item = (String, String, IpAddr)>) {
-        self.addresses().vips = owners(holders);
+    /// Sets the VIPs whose holders are known.
+    pub fn set_vip_holders(&self, holders: impl IntoIterator<Item = (String, String, IpAddr)>) {
+        self.lock_addresses().vips = index_by_address(holders);
     }
 
-    /// Further nodes, such as workers, and further addresses of a node.
-    pub fn found(&self, nodes: impl IntoIterator<Item = (String, String, IpAddr)>) {
-        self.addresses().found = owners(nodes);
+    /// Sets the addresses of discovered nodes, such as workers, and additional addresses of known nodes.
+    pub fn set_discovered(&self, nodes: impl IntoIterator<Item = (String, String, IpAddr)>) {
+        self.lock_addresses().discovered = index_by_address(nodes);
     }
 
-    /// The node that has this address, and whether it is a VIP.
-    pub(super) fn node(&self, address: IpAddr) -> (Option<Node>, bool) {
-        let all = self.addresses();
-        let sorts = [(&all.configured, false), (&all.vips, true), (&all.found, false)];
-        sorts.into_iter().find_map(|(owners, vip)| Some((owners.get(&address)?.clone(), vip))).unwrap_or((None, false))
+    /// Returns the node that owns the address, and whether the address is a VIP.
+    pub(super) fn resolve(&self, address: IpAddr) -> (Option<SenderNode>, bool) {
+        let addresses = self.lock_addresses();
+        let tables = [(&addresses.configured, false), (&addresses.vips, true), (&addresses.discovered, false)];
+        tables.into_iter().find_map(|(owners, vip)| Some((owners.get(&address)?.clone(), vip))).unwrap_or((None, false))
     }
 
-    pub(super) fn priority(&self, address: IpAddr) -> Priority {
-        match self.node(address) {
-            (None, _) => Priority::Unknown,
-            (Some(_), is_vip) if is_vip || self.addresses().configured.contains_key(&address) => Priority::ControlPlane,
-            (Some(_), _) => Priority::Worker,
+    pub(super) fn priority(&self, address: IpAddr) -> SenderPriority {
+        match self.resolve(address) {
+            (None, _) => SenderPriority::Unknown,
+            (Some(_), is_vip) if is_vip || self.lock_addresses().configured.contains_key(&address) => {
+                SenderPriority::ControlPlane
+            }
+            (Some(_), _) => SenderPriority::Worker,
         }
     }
 
-    fn addresses(&self) -> MutexGuard<'_, Addresses> {
+    fn lock_addresses(&self) -> MutexGuard<'_, SenderAddresses> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn owners(nodes: impl IntoIterator<Item = (String, String, IpAddr)>) -> Owners {
-    let mut owners = Owners::new();
+fn index_by_address(nodes: impl IntoIterator<Item = (String, String, IpAddr)>) -> AddressOwners {
+    let mut owners = AddressOwners::new();
     for (cluster, name, address) in nodes {
         let node = (cluster, name);
         owners.entry(address.to_canonical()).or_insert_with(|| Some(node.clone())).take_if(|first| *first != node);

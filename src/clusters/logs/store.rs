@@ -1,8 +1,8 @@
-//! Appends lines to files, and deletes old files so that the disk's limit holds.
+//! Appends lines to segment files, and deletes old segments to stay within the disk limit.
 //!
-//! When the limit is reached, the stream that takes most room loses its oldest file. So a flood displaces its own
-//! lines, and every other stream keeps at least an equal share. All unknown senders together get a sixteenth. Nothing
-//! is synced: a power cut may take the last lines.
+//! When the limit is reached, the largest stream loses its oldest segment. A flood therefore evicts only its own lines,
+//! and every other stream keeps at least an equal share. All unknown senders together get a sixteenth. Files are not
+//! synced, so a power failure may lose the last lines.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::OpenOptions;
@@ -10,116 +10,121 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use super::keep::KEPT_PART;
-use super::{Folder, Line, Log, Stream, modified_ms, on_disk, present, two_below};
+use super::archive::ARCHIVE_QUOTA_DIVISOR;
+use super::{LogDirectory, LogLine, LogStream, NodeLog, disk_usage, ignore_not_found, modified_ms, second_level_dirs};
 
-/// Unknown senders get one of so many parts of the limit.
-const UNKNOWN_PART: u64 = 16;
-/// Lines are written in pieces of about this size. No file is meant to be smaller.
-const PIECE: usize = 8 * 1_024;
-/// Files are deleted after a week, so that nodes that have left take no room for ever.
-const KEPT_MS: i64 = 7 * 24 * 3_600_000;
+/// Unknown senders get the disk limit divided by this number.
+const UNKNOWN_QUOTA_DIVISOR: u64 = 16;
+/// Approximate size of one write, and the minimum target size of a segment.
+const CHUNK_BYTES: usize = 8 * 1_024;
+/// Segments are deleted after a week, so that removed nodes do not use disk space forever.
+const RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 
-/// The files of all senders.
+/// The log segments of all senders.
 #[derive(Debug)]
-pub(super) struct Store {
-    folder: Folder,
-    /// The limit of the whole folder.
+pub(super) struct LogStore {
+    log_dir: LogDirectory,
+    /// The limit of the whole log directory.
     bytes_max: u64,
-    streams: BTreeMap<(Log, Stream), Files>,
+    streams: BTreeMap<(NodeLog, LogStream), StreamSegments>,
 }
 
-/// The files of one stream.
+/// The segments of one stream.
 #[derive(Debug, Default)]
-struct Files {
+struct StreamSegments {
     /// The oldest first.
-    all: VecDeque<Written>,
-    /// What they take of the disk.
-    on_disk: u64,
-    /// The newest ends with a whole line, so more can follow.
-    open: bool,
+    segments: VecDeque<LogSegment>,
+    /// Total disk usage of the segments.
+    disk_bytes: u64,
+    /// Whether the newest segment ends with a complete line, so that more can be appended.
+    appendable: bool,
 }
 
 #[derive(Debug)]
-struct Written {
+struct LogSegment {
     number: u64,
     bytes: u64,
     last_ms: i64,
 }
 
-impl Store {
-    /// Counts the files that are there, and deletes what exceeds the limit.
-    pub(super) fn open(folder: &Folder, bytes_max: u64) -> io::Result<Store> {
-        let mut store = Store { folder: folder.clone(), bytes_max, streams: BTreeMap::new() };
-        for log in two_below(&folder.all_nodes())?.into_iter().map(Log).chain([folder.unknown()]) {
-            for stream in Stream::ALL {
-                for number in log.numbers(stream)? {
-                    let Some(file) = present(log.file(stream, number).metadata())? else { continue };
+impl LogStore {
+    /// Scans the existing segments and deletes those that exceed the limit.
+    pub(super) fn open(log_dir: &LogDirectory, bytes_max: u64) -> io::Result<LogStore> {
+        let mut store = LogStore { log_dir: log_dir.clone(), bytes_max, streams: BTreeMap::new() };
+        for log in
+            second_level_dirs(&log_dir.nodes_dir())?.into_iter().map(NodeLog).chain([log_dir.unknown_senders_log()])
+        {
+            for stream in LogStream::ALL {
+                for number in log.segment_numbers(stream)? {
+                    let Some(file) = ignore_not_found(log.segment_path(stream, number).metadata())? else { continue };
                     let files = store.streams.entry((log.clone(), stream)).or_default();
-                    files.all.push_back(Written { number, bytes: file.len(), last_ms: modified_ms(&file) });
-                    files.on_disk += on_disk(file.len());
+                    files.segments.push_back(LogSegment { number, bytes: file.len(), last_ms: modified_ms(&file) });
+                    files.disk_bytes += disk_usage(file.len());
                 }
             }
         }
-        store.make_room()?;
+        store.enforce_quota()?;
         Ok(store)
     }
 
     /// Appends lines of one sender.
-    pub(super) fn append(&mut self, log: &Log, lines: &[Line]) -> io::Result<()> {
-        for stream in Stream::ALL {
-            let mut piece = Vec::new();
+    pub(super) fn append(&mut self, log: &NodeLog, lines: &[LogLine]) -> io::Result<()> {
+        for stream in LogStream::ALL {
+            let mut chunk = Vec::new();
             let mut lines = lines.iter().filter(|line| line.stream() == stream).peekable();
             while let Some(line) = lines.next() {
-                piece.extend(line.stored());
-                if piece.len() >= PIECE || lines.peek().is_none() {
-                    self.write(log, stream, &std::mem::take(&mut piece), line.at_ms)?;
+                chunk.extend(line.to_json_line());
+                if chunk.len() >= CHUNK_BYTES || lines.peek().is_none() {
+                    self.write_chunk(log, stream, &std::mem::take(&mut chunk), line.received_ms)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn write(&mut self, log: &Log, stream: Stream, piece: &[u8], now_ms: i64) -> io::Result<()> {
-        // A stream has several files within its share, so that it never loses all its lines at once.
-        let file_max = (self.bytes_max / (8 * self.streams.len().max(32) as u64)).max(PIECE as u64);
+    fn write_chunk(&mut self, log: &NodeLog, stream: LogStream, chunk: &[u8], now_ms: i64) -> io::Result<()> {
+        // Split a stream's share into several segments, so that it never loses all its lines at once.
+        let max_segment_bytes = (self.bytes_max / (8 * self.streams.len().max(32) as u64)).max(CHUNK_BYTES as u64);
         let files = self.streams.entry((log.clone(), stream)).or_default();
-        let newest = files.all.back();
-        let number = match newest.filter(|newest| files.open && newest.bytes < file_max) {
+        let newest = files.segments.back();
+        let number = match newest.filter(|newest| files.appendable && newest.bytes < max_segment_bytes) {
             Some(newest) => newest.number,
-            // A reader that follows needs numbers that grow, also after all files were deleted.
+            // A following reader needs increasing numbers, even after all segments were deleted.
             None => newest.map_or(0, |newest| newest.number.saturating_add(1)).max(now_ms.unsigned_abs()),
         };
-        let written = append(&self.folder, &log.file(stream, number), piece);
-        files.open = written.is_ok();
+        let written = append_to_file(&self.log_dir, &log.segment_path(stream, number), chunk);
+        files.appendable = written.is_ok();
         let bytes = match &written {
             Ok(bytes) => *bytes,
-            // A full disk takes a part of the piece, or only the file's name.
-            Err(_) => log.file(stream, number).metadata().map_or(0, |file| file.len()),
+            // On a full disk the chunk may be partly written, or the file created empty.
+            Err(_) => log.segment_path(stream, number).metadata().map_or(0, |file| file.len()),
         };
-        let goes_on = files.all.back().is_some_and(|newest| newest.number == number);
-        let before = goes_on.then(|| files.all.pop_back()).flatten().map_or(0, |newest| newest.bytes);
+        let same_segment = files.segments.back().is_some_and(|newest| newest.number == number);
+        let previous_bytes = same_segment.then(|| files.segments.pop_back()).flatten().map_or(0, |newest| newest.bytes);
         if bytes == 0 {
-            let _ = std::fs::remove_file(log.file(stream, number));
+            let _ = std::fs::remove_file(log.segment_path(stream, number));
         } else {
-            files.all.push_back(Written { number, bytes, last_ms: now_ms });
+            files.segments.push_back(LogSegment { number, bytes, last_ms: now_ms });
         }
-        files.on_disk = files.on_disk - on_disk(before) + on_disk(bytes);
+        files.disk_bytes = files.disk_bytes - disk_usage(previous_bytes) + disk_usage(bytes);
         written?;
-        if on_disk(bytes) > on_disk(before) { self.make_room() } else { Ok(()) }
+        if disk_usage(bytes) > disk_usage(previous_bytes) { self.enforce_quota() } else { Ok(()) }
     }
 
-    fn make_room(&mut self) -> io::Result<()> {
-        let unknown = self.folder.unknown();
-        let limits =
-            [(Some(&unknown), self.bytes_max / UNKNOWN_PART), (None, self.bytes_max - self.bytes_max / KEPT_PART)];
-        for (only, limit) in limits {
+    fn enforce_quota(&mut self) -> io::Result<()> {
+        let unknown = self.log_dir.unknown_senders_log();
+        let limits = [
+            (Some(&unknown), self.bytes_max / UNKNOWN_QUOTA_DIVISOR),
+            (None, self.bytes_max - self.bytes_max / ARCHIVE_QUOTA_DIVISOR),
+        ];
+        for (only_log, limit) in limits {
             loop {
-                let counted = || self.streams.iter().filter(|((log, _), _)| only.is_none_or(|only| only == log));
-                if counted().map(|(_, files)| files.on_disk).sum::<u64>() <= limit {
+                let counted =
+                    || self.streams.iter().filter(|((log, _), _)| only_log.is_none_or(|only_log| only_log == log));
+                if counted().map(|(_, files)| files.disk_bytes).sum::<u64>() <= limit {
                     break;
                 }
-                let Some((largest, _)) = counted().max_by_key(|(_, files)| files.on_disk) else { break };
+                let Some((largest, _)) = counted().max_by_key(|(_, files)| files.disk_bytes) else { break };
                 self.delete_oldest(&largest.clone())?;
             }
         }
@@ -127,24 +132,25 @@ impl Store {
     }
 
     /// Deletes the files whose last line is older than a week.
-    pub(super) fn expire(&mut self, now_ms: i64) -> io::Result<()> {
-        let expired =
-            |files: &Files| files.all.front().is_none_or(|file| now_ms.saturating_sub(file.last_ms) > KEPT_MS);
-        while let Some((key, _)) = self.streams.iter().find(|(_, files)| expired(files)) {
+    pub(super) fn delete_expired(&mut self, now_ms: i64) -> io::Result<()> {
+        let is_expired = |files: &StreamSegments| {
+            files.segments.front().is_none_or(|file| now_ms.saturating_sub(file.last_ms) > RETENTION_MS)
+        };
+        while let Some((key, _)) = self.streams.iter().find(|(_, files)| is_expired(files)) {
             self.delete_oldest(&key.clone())?;
         }
         Ok(())
     }
 
-    fn delete_oldest(&mut self, key: &(Log, Stream)) -> io::Result<()> {
+    fn delete_oldest(&mut self, key: &(NodeLog, LogStream)) -> io::Result<()> {
         let (log, stream) = key;
         let Some(files) = self.streams.get_mut(key) else { return Ok(()) };
-        if let Some(oldest) = files.all.front() {
-            present(std::fs::remove_file(log.file(*stream, oldest.number)))?;
-            files.on_disk -= on_disk(oldest.bytes);
-            files.all.pop_front();
+        if let Some(oldest) = files.segments.front() {
+            ignore_not_found(std::fs::remove_file(log.segment_path(*stream, oldest.number)))?;
+            files.disk_bytes -= disk_usage(oldest.bytes);
+            files.segments.pop_front();
         }
-        if files.all.is_empty() {
+        if files.segments.is_empty() {
             self.streams.remove(key);
             // This fails while the other stream has files.
             let _ = std::fs::remove_dir(log);
@@ -153,12 +159,12 @@ impl Store {
     }
 }
 
-/// Appends to a file below the folder, and returns its size. No file stays open: there may be thousands.
-pub(super) fn append(folder: &Folder, file: &Path, bytes: &[u8]) -> io::Result<u64> {
+/// Appends to a file in the log directory and returns its size. Closes the file, because there may be thousands.
+pub(super) fn append_to_file(log_dir: &LogDirectory, file: &Path, bytes: &[u8]) -> io::Result<u64> {
     let open = || OpenOptions::new().append(true).create(true).mode(0o600).open(file);
-    let mut file = match present(open())? {
+    let mut file = match ignore_not_found(open())? {
         Some(file) => file,
-        None => folder.make(defib_base::private_files::parent_dir(file)).and_then(|()| open())?,
+        None => log_dir.create_subdir(defib_base::private_files::parent_dir(file)).and_then(|()| open())?,
     };
     file.write_all(bytes)?;
     Ok(file.metadata()?.len())

@@ -1,79 +1,86 @@
-//! Which disks fail, according to a kernel's log.
+//! Finds failing disks in the kernel log.
 //!
-//! This module reads the lines for failed disk requests. They come from the block layer (`I/O error, dev sda, sector
-//! …`, `critical medium error, dev …`, `Buffer I/O error on dev …`), from ext4 and XFS, and from the drivers of
-//! NVMe and ATA disks. The text after the device's name differs between older and newer kernels. It ignores disks that
-//! a machine does not need: floppies, optical drives, files that are used as disks, and network volumes, which belong
-//! to pods. Not here: for how long an error counts (the engine).
+//! Parses the messages about failed disk requests from the block layer (`I/O error, dev sda, sector …`, `critical
+//! medium error, dev …`, `Buffer I/O error on dev …`), ext4, XFS, and the NVMe and ATA drivers. The text after the
+//! device name differs between kernel versions. Ignores devices that the node does not depend on: floppies, optical
+//! drives, loop devices, and network volumes, which belong to pods. The engine decides how long an error stays
+//! relevant.
 
 use std::time::Duration;
 
 use defib_engine::observation::DiskError;
 
-use super::log_time::{ago, kernel_line};
-use crate::client::detail;
+use super::log_time::{age_at, parse_kernel_line};
+use crate::client::sanitize_detail;
 
 /// At most this many devices are reported.
-const DEVICES_MAX: usize = 16;
-/// The limit of a device's name. The kernel's names are short.
-const NAME_MAX: usize = 32;
+const MAX_DEVICES: usize = 16;
+/// Maximum length of a device name. Kernel device names are short.
+const MAX_NAME_LEN: usize = 32;
 
-/// The failing disks and filesystems, while a log is read line by line.
+/// Collects failing disks and filesystems from kernel log lines.
 #[derive(Clone, Debug, Default)]
-pub struct Disks(Vec<(DiskError, i64)>);
+pub struct DiskErrorCollector(Vec<(DiskError, i64)>);
 
-impl Disks {
-    /// Takes the next line.
-    pub fn hear(&mut self, line: &str) {
-        let Some((error, at_ms)) = error(line) else { return };
-        let has_room = self.0.len() < DEVICES_MAX;
+impl DiskErrorCollector {
+    pub fn push_line(&mut self, line: &str) {
+        let Some((error, at_ms)) = parse_disk_error(line) else { return };
+        let has_room = self.0.len() < MAX_DEVICES;
         match self.0.iter_mut().find(|(known, _)| known.device == error.device) {
-            // A line about a lasting failure is shown rather than a later one that may pass.
-            Some((known, at)) if known.persistent && !error.persistent => *at = at_ms,
+            // Keep the line about a permanent failure rather than a later one that may be transient.
+            Some((known, last_ms)) if known.persistent && !error.persistent => *last_ms = at_ms,
             Some(known) => *known = (error, at_ms),
             None if has_room => self.0.push((error, at_ms)),
             None => {}
         }
     }
 
-    /// Forgets the devices whose last error was before this time, in milliseconds since 1970.
+    /// Removes the devices whose last error was before `before_ms` (Unix milliseconds).
     pub(super) fn expire(&mut self, before_ms: i64) {
         self.0.retain(|(_, at_ms)| *at_ms >= before_ms);
     }
 
-    /// Each device once, with its most important line. Ages count from `now_unix_ms`, milliseconds since 1970. A time
-    /// in the future, by the machine's clock, has the age 0.
+    /// Returns one error per device, with its most important line. Ages are relative to `now_unix_ms`. A timestamp in
+    /// the future has age 0.
     #[must_use]
     pub fn finish(self, now_unix_ms: i64) -> Vec<DiskError> {
-        self.0.into_iter().map(|(error, at_ms)| DiskError { age: ago(at_ms, now_unix_ms), ..error }).collect()
+        self.0.into_iter().map(|(error, at_ms)| DiskError { age: age_at(at_ms, now_unix_ms), ..error }).collect()
     }
 }
 
-/// Whether this module reads such a line.
-pub(super) fn reads(line: &str) -> bool {
-    error(line).is_some()
+/// Returns whether the line reports a disk error.
+pub(super) fn is_relevant(line: &str) -> bool {
+    parse_disk_error(line).is_some()
 }
 
-fn error(line: &str) -> Option<(DiskError, i64)> {
-    let (at_ms, message) = kernel_line(line)?;
-    let (device, lasts) = failing(message)?;
-    let spared = ["fd", "sr", "loop", "ram", "zram", "rbd", "nbd", "drbd", "zd"].iter().any(|kind| {
+fn parse_disk_error(line: &str) -> Option<(DiskError, i64)> {
+    let (at_ms, message) = parse_kernel_line(line)?;
+    let (device, permanent) = parse_failing_device(message)?;
+    let is_ignored = ["fd", "sr", "loop", "ram", "zram", "rbd", "nbd", "drbd", "zd"].iter().any(|kind| {
         device.strip_prefix(kind).is_some_and(|number| number.starts_with(|first: char| first.is_ascii_digit()))
     });
-    if spared || device.is_empty() || device.len() > NAME_MAX {
+    if is_ignored || device.is_empty() || device.len() > MAX_NAME_LEN {
         return None;
     }
-    Some((DiskError { device: detail(device), line: detail(message), age: Duration::ZERO, persistent: lasts }, at_ms))
+    Some((
+        DiskError {
+            device: sanitize_detail(device),
+            line: sanitize_detail(message),
+            age: Duration::ZERO,
+            persistent: permanent,
+        },
+        at_ms,
+    ))
 }
 
-/// The failing device in a kernel message, and whether the failure lasts.
-fn failing(message: &str) -> Option<(&str, bool)> {
+/// Returns the failing device in a kernel message, and whether the failure is permanent.
+fn parse_failing_device(message: &str) -> Option<(&str, bool)> {
     let until = |text, end: fn(char) -> bool| str::split(text, end).next();
-    // Messages of the page cache and of the block layer. Older kernels write the name of the function before them.
-    for words in
+    // Page cache and block layer messages. Older kernels prefix them with the function name.
+    for marker in
         ["I/O error, dev ", "critical medium error, dev ", "Buffer I/O error on dev ", "Buffer I/O error on device "]
     {
-        if let Some((_, device)) = message.split_once(words) {
+        if let Some((_, device)) = message.split_once(marker) {
             return Some((until(device, |c| c == ',' || c == ' ')?, false));
         }
     }
@@ -83,19 +90,21 @@ fn failing(message: &str) -> Option<(&str, bool)> {
     if let Some(rest) = message.strip_prefix("EXT4-fs (") {
         return rest
             .split_once("): ")
-            .filter(|(_, said)| said.starts_with("Remounting filesystem read-only"))
+            .filter(|(_, text)| text.starts_with("Remounting filesystem read-only"))
             .map(|(device, _)| (device, true));
     }
-    if let Some((device, said)) = message.strip_prefix("XFS (").and_then(|rest| rest.split_once("): ")) {
-        let lasts = said.contains("hutting down filesystem") || said.starts_with("Filesystem has been shut down");
-        let errs = ["log I/O error", "metadata I/O error", "Corruption ", "Metadata corruption", "Metadata CRC error"];
-        return (lasts || errs.iter().any(|start| said.starts_with(start))).then_some((device, lasts));
+    if let Some((device, text)) = message.strip_prefix("XFS (").and_then(|rest| rest.split_once("): ")) {
+        let permanent = text.contains("hutting down filesystem") || text.starts_with("Filesystem has been shut down");
+        let error_prefixes =
+            ["log I/O error", "metadata I/O error", "Corruption ", "Metadata corruption", "Metadata CRC error"];
+        return (permanent || error_prefixes.iter().any(|prefix| text.starts_with(prefix)))
+            .then_some((device, permanent));
     }
-    if let Some((device, said)) = message.strip_prefix("nvme ").and_then(|rest| rest.split_once(": ")) {
-        let given_up = ["Disabling device after reset failure", "Removing after probe failure"];
-        let lasts = given_up.iter().any(|start| said.starts_with(start));
-        let times_out = said.starts_with("I/O ") && said.contains(" timeout, ");
-        return (lasts || times_out || said.starts_with("controller is down")).then_some((device, lasts));
+    if let Some((device, text)) = message.strip_prefix("nvme ").and_then(|rest| rest.split_once(": ")) {
+        let fatal_prefixes = ["Disabling device after reset failure", "Removing after probe failure"];
+        let permanent = fatal_prefixes.iter().any(|prefix| text.starts_with(prefix));
+        let times_out = text.starts_with("I/O ") && text.contains(" timeout, ");
+        return (permanent || times_out || text.starts_with("controller is down")).then_some((device, permanent));
     }
     // Optical drives get PACKET commands.
     let (device, command) = message.split_once(": failed command: ")?;
@@ -109,20 +118,20 @@ mod tests {
     /// 2024-05-13T15:14:11Z.
     const NOW: i64 = 1_715_613_251_000;
 
-    fn read(lines: &[String]) -> Vec<DiskError> {
-        let mut disks = Disks::default();
-        lines.iter().for_each(|line| disks.hear(line));
+    fn parse_lines(lines: &[String]) -> Vec<DiskError> {
+        let mut disks = DiskErrorCollector::default();
+        lines.iter().for_each(|line| disks.push_line(line));
         disks.finish(NOW)
     }
 
-    fn told(messages: &[&str]) -> Vec<(String, bool)> {
+    fn parse_messages(messages: &[&str]) -> Vec<(String, bool)> {
         let line = |message: &&str| format!("kern:     err: [2024-05-13T15:13:11.99476118Z]: {message}\n");
         let lines: Vec<String> = messages.iter().map(line).collect();
-        read(&lines).into_iter().map(|error| (error.device, error.persistent)).collect()
+        parse_lines(&lines).into_iter().map(|error| (error.device, error.persistent)).collect()
     }
 
     #[test]
-    fn every_part_of_the_kernel_is_read_in_the_words_of_its_generations() {
+    fn parses_errors_of_all_subsystems_and_kernel_versions() {
         let cases = [
             ("I/O error, dev sdb, sector 0 op 0x1:(WRITE) flags 0x800 phys_seg 0 prio class 2", "sdb", false),
             ("blk_update_request: I/O error, dev vda, sector 123456 op 0x0:(READ)", "vda", false),
@@ -159,13 +168,13 @@ mod tests {
             ("nvme nvme0: Disabling device after reset failure: -19", "nvme0", true),
             ("ata8.00: failed command: WRITE FPDMA QUEUED", "ata8.00", false),
         ];
-        for (message, device, lasts) in cases {
-            assert_eq!(told(&[message]), [(device.to_owned(), lasts)], "{message}");
+        for (message, device, permanent) in cases {
+            assert_eq!(parse_messages(&[message]), [(device.to_owned(), permanent)], "{message}");
         }
     }
 
     #[test]
-    fn what_is_no_failure_of_a_disk_that_matters_is_none() {
+    fn ignores_irrelevant_devices_and_messages() {
         let messages = [
             "blk_update_request: I/O error, dev fd0, sector 0 op 0x0:(READ) flags 0x0 phys_seg 1 prio class 0",
             "I/O error, dev sr0, sector 0",
@@ -177,31 +186,31 @@ mod tests {
             "ata6.00: failed command: IDENTIFY PACKET DEVICE",
             "",
         ];
-        assert!(told(&messages).is_empty());
-        let others = "user: warning: [2024-05-13T15:13:11Z]: I/O error, dev sda, sector 1".to_owned();
-        assert!(read(&[others]).is_empty());
+        assert!(parse_messages(&messages).is_empty());
+        let user_line = "user: warning: [2024-05-13T15:13:11Z]: I/O error, dev sda, sector 1".to_owned();
+        assert!(parse_lines(&[user_line]).is_empty());
     }
 
     #[test]
-    fn each_device_is_told_once_with_the_line_that_says_most() {
+    fn reports_each_device_once_with_its_most_severe_line() {
         let line = |at: &str, message: &str| format!("kern:   alert: [2024-05-13T15:{at}Z]: {message}");
         let lines = [
             line("13:11.99476118", "XFS (sdb6): log I/O error -5"),
             line("13:11.99477118", "XFS (sdb6): Filesystem has been shut down due to log error (0x2)."),
             line("14:01", "XFS (sdb6): log I/O error -5"),
         ];
-        let found = read(&lines);
-        assert_eq!(found.len(), 1);
-        assert_eq!(found[0].line, "XFS (sdb6): Filesystem has been shut down due to log error (0x2).");
-        assert_eq!((found[0].age.as_secs(), found[0].persistent), (10, true));
+        let errors = parse_lines(&lines);
+        assert_eq!(errors.len(), 1);
+        assert_eq!(errors[0].line, "XFS (sdb6): Filesystem has been shut down due to log error (0x2).");
+        assert_eq!((errors[0].age.as_secs(), errors[0].persistent), (10, true));
         let many: Vec<String> = (0..100).map(|n| line("13:11", &format!("I/O error, dev sd{n}, sector 0"))).collect();
-        assert_eq!(read(&many).len(), DEVICES_MAX);
+        assert_eq!(parse_lines(&many).len(), MAX_DEVICES);
     }
 
     proptest::proptest! {
         #[test]
         fn never_panics(text in "\\PC{0,200}") {
-            let _ = read(&[text.clone(), format!("kern: err: [2024-05-13T15:13:11Z]: XFS ({text}"), format!("kern: [{text}]: {text}")]);
+            let _ = parse_lines(&[text.clone(), format!("kern: err: [2024-05-13T15:13:11Z]: XFS ({text}"), format!("kern: [{text}]: {text}")]);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Processes that were killed for lack of memory, according to a kernel's log.
+//! Finds OOM kills in the kernel log.
 //!
 //! Talos sends each record as a message, `FACILITY: PRIORITY: [TIME]: MESSAGE`. Two killers write there:
 //!
@@ -10,7 +10,7 @@
 //!   sandboxes of the machine's pods show which pod has the UID. An empty list of processes means that the cgroup had
 //!   no process left; a machine without memory writes two such pairs a second.
 //!
-//! All other lines are ignored. Not here: how often is too often (the engine).
+//! All other lines are ignored. The engine decides how many kills are too many.
 
 mod report;
 
@@ -19,100 +19,100 @@ use std::collections::{BTreeMap, VecDeque};
 use defib_base::sanitize::replace_backticks;
 use defib_engine::observation::{KernelLog, OomKill, OomReport, PodContainer};
 
-use self::report::Report;
-use super::log_time::{ago, at_ms};
+use self::report::OomReportParser;
+use super::log_time::{age_at, parse_rfc3339_ms};
 
-/// The kernel's words before the name of the killed process.
-const KERNEL: &str = "Killed process ";
-/// The words of Talos's controller before the cgroup that it kills.
-const AIMED: &str = "Sending SIGKILL to cgroup";
-/// The words of Talos's controller before the list of processes.
-const VICTIMS: &str = "victim processes:";
-/// The kernel's words before it kills the other processes of a container.
-const GROUP: &str = "are going to be killed due to memory.oom.group set";
-/// It has killed them all within this time.
-const GROUP_WITHIN_MS: u64 = 1_000;
-/// After the API server's kills, those of this process are kept first.
+/// Precedes the PID and name of a process that the kernel killed.
+const KERNEL_KILL_MARKER: &str = "Killed process ";
+/// Precedes the cgroup that Talos's OOM controller kills.
+const TALOS_SIGKILL_MARKER: &str = "Sending SIGKILL to cgroup";
+/// Precedes the list of processes that Talos's OOM controller killed.
+const TALOS_VICTIMS_MARKER: &str = "victim processes:";
+/// Logged by the kernel before it kills the other processes of a container.
+const GROUP_KILL_MARKER: &str = "are going to be killed due to memory.oom.group set";
+/// The kernel kills all processes of the container within this time.
+const GROUP_KILL_WINDOW_MS: u64 = 1_000;
+/// Kills of etcd are retained with the highest priority after those of the API server.
 const ETCD: &str = "etcd";
-/// The most important process, and the beginning of its pods' names.
+/// The process with the highest retention priority, and the name prefix of its pods.
 const APISERVER: &str = "kube-apiserver";
-const APISERVER_PODS: &str = "kube-system/kube-apiserver-";
-/// The newest kills of each process or cgroup that are remembered. The report has at most twice as many. At most half
-/// of them are kills of others than the API server, so that they do not displace its own.
-const KILLS_MAX: usize = 32;
-/// The limit of a name. The kernel keeps 15 bytes of a process's name; a cgroup's folder has some 100.
-const NAME_MAX: usize = 256;
+const APISERVER_POD_PREFIX: &str = "kube-system/kube-apiserver-";
+/// Number of most recent kills retained per process or cgroup. The result has at most twice as many: this many of the
+/// API server, and this many of all other victims, so that those cannot evict the API server's.
+const MAX_KILLS: usize = 32;
+/// Maximum name length. The kernel keeps 15 bytes of a process name; a cgroup directory name has about 100.
+const MAX_NAME_LEN: usize = 256;
 
-/// The kills in one log, while it is read line by line. There is at most one entry a line.
+/// Collects OOM kills from kernel log lines, at most one per line.
 #[derive(Clone, Debug, Default)]
-pub struct Kills {
-    by_victim: BTreeMap<Victim, VecDeque<Kill>>,
-    /// The cgroup in the line before.
-    aimed: Option<String>,
+pub struct OomKillCollector {
+    by_victim: BTreeMap<OomVictim, VecDeque<OomKillRecord>>,
+    /// The cgroup named by the preceding SIGKILL line.
+    pending_cgroup: Option<String>,
     /// The kernel's report of the next kill.
-    report: Report,
+    report: OomReportParser,
     /// When the kernel last began to kill a whole container.
-    group_at_ms: Option<i64>,
+    group_kill_at_ms: Option<i64>,
 }
 
 /// The killed process or cgroup, as the log names it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Victim {
+enum OomVictim {
     Process(String),
-    /// The name of a cgroup's folder.
+    /// The name of the cgroup's directory.
     Cgroup(String),
 }
 
 #[derive(Clone, Debug)]
-struct Kill {
+struct OomKillRecord {
     at_ms: i64,
     rss_bytes: u64,
     report: Option<OomReport>,
 }
 
-impl Kills {
-    /// Takes the next line.
-    pub fn hear(&mut self, line: &str) {
+impl OomKillCollector {
+    pub fn push_line(&mut self, line: &str) {
         let Some((head, message)) = line.split_once("]: ") else { return };
-        if let Some((_, told)) = message.split_once(AIMED) {
-            self.aimed = field(told, "\"cgroup\":").and_then(folder);
+        if let Some((_, rest)) = message.split_once(TALOS_SIGKILL_MARKER) {
+            self.pending_cgroup = field_value(rest, "\"cgroup\":").and_then(last_path_component);
             return;
         }
-        if message.contains(GROUP) {
-            self.group_at_ms = time(head);
+        if message.contains(GROUP_KILL_MARKER) {
+            self.group_kill_at_ms = parse_time(head);
             return;
         }
-        let (victim, rss_bytes) = if let Some((_, told)) = message.split_once(VICTIMS) {
-            let Some(cgroup) = self.aimed.take() else { return };
-            let pids = field(told, "\"processes\":").and_then(|list| list.strip_prefix('['));
+        let (victim, rss_bytes) = if let Some((_, rest)) = message.split_once(TALOS_VICTIMS_MARKER) {
+            let Some(cgroup) = self.pending_cgroup.take() else { return };
+            let pids = field_value(rest, "\"processes\":").and_then(|list| list.strip_prefix('['));
             if !pids.is_some_and(|pids| pids.trim_start().starts_with(|first: char| first.is_ascii_digit())) {
                 return;
             }
-            (Victim::Cgroup(cgroup), 0)
+            (OomVictim::Cgroup(cgroup), 0)
         } else {
-            let Some((process, rss_bytes)) = by_the_kernel(message) else {
-                return self.report.hear(message, || time(head));
+            let Some((process, rss_bytes)) = parse_kernel_kill(message) else {
+                return self.report.push_message(message, || parse_time(head));
             };
-            (Victim::Process(process), rss_bytes)
+            (OomVictim::Process(process), rss_bytes)
         };
-        let Some(at_ms) = time(head) else { return };
-        let by_kernel = matches!(victim, Victim::Process(_));
+        let Some(at_ms) = parse_time(head) else { return };
+        let by_kernel = matches!(victim, OomVictim::Process(_));
         let report = by_kernel.then(|| std::mem::take(&mut self.report).finish(message, at_ms)).flatten();
         let kills = self.by_victim.entry(victim).or_default();
-        let just_now = |other_ms: i64| other_ms.abs_diff(at_ms) < GROUP_WITHIN_MS;
-        let again = self.group_at_ms.is_some_and(just_now) && kills.back().is_some_and(|last| just_now(last.at_ms));
+        let in_window = |other_ms: i64| other_ms.abs_diff(at_ms) < GROUP_KILL_WINDOW_MS;
+        let is_duplicate =
+            self.group_kill_at_ms.is_some_and(in_window) && kills.back().is_some_and(|last| in_window(last.at_ms));
         if report.is_some() {
             kills.iter_mut().for_each(|older| older.report = None);
-        } else if again {
+        } else if is_duplicate {
             return;
         }
-        if kills.len() == KILLS_MAX {
+        if kills.len() == MAX_KILLS {
             kills.pop_front();
         }
-        kills.push_back(Kill { at_ms, rss_bytes, report });
+        kills.push_back(OomKillRecord { at_ms, rss_bytes, report });
     }
 
-    /// Forgets the kills before this time, in milliseconds since 1970.
+    /// Removes the kills before `before_ms` (Unix milliseconds).
     pub(super) fn expire(&mut self, before_ms: i64) {
         self.by_victim.retain(|_, kills| {
             kills.retain(|kill| kill.at_ms >= before_ms);
@@ -120,101 +120,100 @@ impl Kills {
         });
     }
 
-    /// Bounds the memory for a log without an end: forgets the victims with the oldest kills, but never the API server
-    /// or etcd. A cgroup may be forgotten although it is the API server's, so this is for callers without the pods.
+    /// Bounds memory use for an endless log: evicts the victims with the oldest kills, but never the API server or
+    /// etcd. The API server's cgroup may be evicted, so this is only for callers that have no pod list.
     pub(super) fn limit_victims(&mut self) {
-        let priority = |(victim, kills): &(&Victim, &VecDeque<Kill>)| {
-            let important = matches!(victim, Victim::Process(name) if name == APISERVER || name == ETCD);
+        let priority = |(victim, kills): &(&OomVictim, &VecDeque<OomKillRecord>)| {
+            let important = matches!(victim, OomVictim::Process(name) if name == APISERVER || name == ETCD);
             (important, kills.back().map(|kill| kill.at_ms))
         };
-        while self.by_victim.len() > 2 * KILLS_MAX
+        while self.by_victim.len() > 2 * MAX_KILLS
             && let Some((victim, _)) = self.by_victim.iter().min_by_key(priority)
         {
             self.by_victim.remove(&victim.clone());
         }
     }
 
-    /// Whether some kills name only a cgroup. Then the machine's pods are needed to find its name.
+    /// Returns whether some kills name only a cgroup. The node's pod list is needed to resolve those.
     #[must_use]
-    pub fn name_cgroups(&self) -> bool {
-        self.by_victim.keys().any(|victim| matches!(victim, Victim::Cgroup(_)))
+    pub fn has_cgroup_victims(&self) -> bool {
+        self.by_victim.keys().any(|victim| matches!(victim, OomVictim::Cgroup(_)))
     }
 
-    /// The kills, the oldest first. Ages count from `now_unix_ms`, milliseconds since 1970. A time in the future, by
-    /// the machine's clock, has the age 0.
+    /// Returns the kills, oldest first. Ages are relative to `now_unix_ms`. A timestamp in the future has age 0.
     #[must_use]
     pub fn finish(self, pods: &[PodContainer], now_unix_ms: i64) -> KernelLog {
-        let kill = |process: &str, kill: Kill| OomKill {
+        let to_oom_kill = |process: &str, to_oom_kill: OomKillRecord| OomKill {
             process: process.to_owned(),
-            rss_bytes: kill.rss_bytes,
-            age: ago(kill.at_ms, now_unix_ms),
-            report: kill.report,
+            rss_bytes: to_oom_kill.rss_bytes,
+            age: age_at(to_oom_kill.at_ms, now_unix_ms),
+            report: to_oom_kill.report,
         };
-        let all = self.by_victim.into_iter().flat_map(|(victim, kills)| {
-            let name = victim.name(pods);
-            kills.into_iter().map(move |one| kill(&name, one))
+        let all_kills = self.by_victim.into_iter().flat_map(|(victim, kills)| {
+            let name = victim.display_name(pods);
+            kills.into_iter().map(move |record| to_oom_kill(&name, record))
         });
-        let (ours, others): (Vec<_>, Vec<_>) = all.partition(|kill| kill.process == APISERVER);
-        let mut oom_kills: Vec<OomKill> = newest(ours).chain(newest(others)).collect();
+        let (apiserver_kills, other_kills): (Vec<_>, Vec<_>) = all_kills.partition(|kill| kill.process == APISERVER);
+        let mut oom_kills: Vec<OomKill> = retain_newest(apiserver_kills).chain(retain_newest(other_kills)).collect();
         oom_kills.sort_by_key(|kill| std::cmp::Reverse(kill.age));
         KernelLog { oom_kills, ..KernelLog::default() }
     }
 }
 
-impl Victim {
-    /// The name of a process, or of a pod, as people know it.
-    fn name(&self, pods: &[PodContainer]) -> String {
-        let folder = match self {
-            Victim::Process(name) => return name.clone(),
-            Victim::Cgroup(folder) => folder,
+impl OomVictim {
+    /// Returns the human-readable process or pod name.
+    fn display_name(&self, pods: &[PodContainer]) -> String {
+        let cgroup = match self {
+            OomVictim::Process(name) => return name.clone(),
+            OomVictim::Cgroup(cgroup) => cgroup,
         };
-        let Some(uid) = folder.strip_prefix("pod").filter(|uid| !uid.is_empty()) else { return folder.clone() };
+        let Some(uid) = cgroup.strip_prefix("pod").filter(|uid| !uid.is_empty()) else { return cgroup.clone() };
         match pods.iter().find(|row| row.pod_uid == uid) {
-            Some(row) if row.pod.starts_with(APISERVER_PODS) => APISERVER.to_owned(),
+            Some(row) if row.pod.starts_with(APISERVER_POD_PREFIX) => APISERVER.to_owned(),
             Some(row) => row.pod.clone(),
             None => format!("pod {uid}"),
         }
     }
 }
 
-/// Whether this module reads such a line.
-pub(super) fn reads(line: &str) -> bool {
-    line.contains(KERNEL) || line.contains(VICTIMS)
+/// Returns whether the line reports an OOM kill.
+pub(super) fn is_relevant(line: &str) -> bool {
+    line.contains(KERNEL_KILL_MARKER) || line.contains(TALOS_VICTIMS_MARKER)
 }
 
-fn newest(mut kills: Vec<OomKill>) -> impl Iterator<Item = OomKill> {
+fn retain_newest(mut kills: Vec<OomKill>) -> impl Iterator<Item = OomKill> {
     kills.sort_by_key(|kill| (kill.process != ETCD, kill.age));
-    kills.into_iter().take(KILLS_MAX)
+    kills.into_iter().take(MAX_KILLS)
 }
 
-fn by_the_kernel(message: &str) -> Option<(String, u64)> {
-    let (_, told) = message.split_once(KERNEL).filter(|(before, _)| before.contains("ut of memory"))?;
-    let (process, figures) = told.split_once('(')?.1.split_once(')')?;
-    let rss = figures.split_once("anon-rss:").and_then(|(_, rss)| rss.split_once("kB")?.0.parse::<u64>().ok());
-    Some((name(process), rss.unwrap_or(0).saturating_mul(1_024)))
+fn parse_kernel_kill(message: &str) -> Option<(String, u64)> {
+    let (_, rest) = message.split_once(KERNEL_KILL_MARKER).filter(|(before, _)| before.contains("ut of memory"))?;
+    let (process, stats) = rest.split_once('(')?.1.split_once(')')?;
+    let rss = stats.split_once("anon-rss:").and_then(|(_, rss)| rss.split_once("kB")?.0.parse::<u64>().ok());
+    Some((sanitize_name(process), rss.unwrap_or(0).saturating_mul(1_024)))
 }
 
-/// In milliseconds since 1970.
-fn time(head: &str) -> Option<i64> {
+/// Parses the timestamp of a line's header into Unix milliseconds.
+fn parse_time(head: &str) -> Option<i64> {
     let (_, time) = head.rsplit_once('[')?;
-    at_ms(time)
+    parse_rfc3339_ms(time)
 }
 
-/// The text after a key in the fields at the end of a line. It may be incomplete, because a long line is cut.
-fn field<'a>(fields: &'a str, key: &str) -> Option<&'a str> {
+/// Returns the text after `key` in a line's trailing fields. May be incomplete, because long lines are truncated.
+fn field_value<'a>(fields: &'a str, key: &str) -> Option<&'a str> {
     fields.split_once(key).map(|(_, value)| value.trim_start())
 }
 
-/// The last folder of a quoted path.
-fn folder(path: &str) -> Option<String> {
+/// Returns the last component of a quoted path.
+fn last_path_component(path: &str) -> Option<String> {
     let (path, _) = path.strip_prefix('"')?.split_once('"')?;
-    let folder = path.rsplit('/').next().filter(|folder| !folder.is_empty())?;
-    Some(name(folder))
+    let component = path.rsplit('/').next().filter(|component| !component.is_empty())?;
+    Some(sanitize_name(component))
 }
 
-/// The name of a process or a cgroup, which any workload can choose.
-fn name(text: &str) -> String {
-    replace_backticks(text).chars().take(NAME_MAX).collect()
+/// Sanitizes a process or cgroup name, which any workload can choose.
+fn sanitize_name(text: &str) -> String {
+    replace_backticks(text).chars().take(MAX_NAME_LEN).collect()
 }
 
 #[cfg(test)]
@@ -225,13 +224,13 @@ mod tests {
     const NOW: i64 = 1_771_322_400_000;
     const UID: &str = "3f0c6a7d9be14c55a3d7b1f6a0c4d2e1";
 
-    fn heard<'a>(lines: impl IntoIterator<Item = &'a str>) -> Kills {
-        let mut kills = Kills::default();
-        lines.into_iter().for_each(|line| kills.hear(line));
+    fn collect_kills<'a>(lines: impl IntoIterator<Item = &'a str>) -> OomKillCollector {
+        let mut kills = OomKillCollector::default();
+        lines.into_iter().for_each(|line| kills.push_line(line));
         kills
     }
 
-    fn read(lines: &[&str]) -> Vec<(String, u64, u64)> {
+    fn parse_kills(lines: &[&str]) -> Vec<(String, u64, u64)> {
         let sandbox = |pod: &str, uid: &str| PodContainer {
             name: pod.to_owned(),
             pod: pod.to_owned(),
@@ -239,12 +238,12 @@ mod tests {
             ..PodContainer::default()
         };
         let pods = [sandbox("kube-system/coredns-7d9c", "9e634178"), sandbox("kube-system/kube-apiserver-cp1", UID)];
-        let told = heard(lines.iter().copied()).finish(&pods, NOW).oom_kills;
-        told.into_iter().map(|kill| (kill.process, kill.rss_bytes, kill.age.as_secs())).collect()
+        let kills = collect_kills(lines.iter().copied()).finish(&pods, NOW).oom_kills;
+        kills.into_iter().map(|kill| (kill.process, kill.rss_bytes, kill.age.as_secs())).collect()
     }
 
     /// The two lines of Talos 1.12 and 1.13 about one cgroup.
-    fn by_talos(time: &str, cgroup: &str, pids: &str) -> [String; 2] {
+    fn talos_kill_lines(time: &str, cgroup: &str, pids: &str) -> [String; 2] {
         let from = r#""component": "controller-runtime", "controller": "runtime.OOMController""#;
         [
             format!(
@@ -255,51 +254,54 @@ mod tests {
     }
 
     #[test]
-    fn the_kernels_own_words_are_read_in_their_forms() {
-        let told = read(&[
+    fn parses_global_and_cgroup_kernel_kills() {
+        let kills = parse_kills(&[
             // For the whole machine, kernels 5.15 to 6.12.
             "kern:     err: [2026-02-17T09:59:00.25Z]: Out of memory: Killed process 2735 (kube-apiserver) total-vm:3112352kB, anon-rss:1505564kB, file-rss:0kB, shmem-rss:0kB, UID:65534 pgtables:3408kB oom_score_adj:-997\n",
             // For a memory cgroup.
             "kern:     err: [2026-02-17T09:59:30.000000417Z]: Memory cgroup out of memory: Killed process 27593 (etcd) total-vm:2014428kB, anon-rss:152448kB, file-rss:81932kB, shmem-rss:0kB, UID:0 pgtables:648kB oom_score_adj:0\n",
             "kern:    info: [2026-02-17T09:59:31Z]: oom_reaper: reaped process 27593 (etcd), now anon-rss:0kB, file-rss:0kB, shmem-rss:0kB\n",
         ]);
-        assert_eq!(told, [("kube-apiserver".to_owned(), 1_541_697_536, 59), ("etcd".to_owned(), 156_106_752, 30)]);
+        assert_eq!(kills, [("kube-apiserver".to_owned(), 1_541_697_536, 59), ("etcd".to_owned(), 156_106_752, 30)]);
     }
 
     #[test]
-    fn talos_kills_a_pod_whose_uid_its_sandbox_tells() {
-        let all = [
+    fn resolves_talos_kills_to_pods_by_uid() {
+        let line_pairs = [
             ["user: warning: [2026-02-17T09:58:30.9Z]: [talos] OOM controller triggered {}".to_owned(), String::new()],
-            by_talos("2026-02-17T09:58:30.913975631Z", &format!("kubepods/burstable/pod{UID}"), "2735, 2712"),
-            by_talos("2026-02-17T09:59:00Z", "kubepods/besteffort/pod9e634178", "7"),
-            by_talos("2026-02-17T09:59:10Z", "kubepods/besteffort/pod0", "7"),
-            by_talos("2026-02-17T09:59:20Z", "podruntime/kubelet", "7"),
+            talos_kill_lines("2026-02-17T09:58:30.913975631Z", &format!("kubepods/burstable/pod{UID}"), "2735, 2712"),
+            talos_kill_lines("2026-02-17T09:59:00Z", "kubepods/besteffort/pod9e634178", "7"),
+            talos_kill_lines("2026-02-17T09:59:10Z", "kubepods/besteffort/pod0", "7"),
+            talos_kill_lines("2026-02-17T09:59:20Z", "podruntime/kubelet", "7"),
             // No process was left in it.
-            by_talos("2026-02-17T09:59:30Z", &format!("kubepods/burstable/pod{UID}"), ""),
+            talos_kill_lines("2026-02-17T09:59:30Z", &format!("kubepods/burstable/pod{UID}"), ""),
         ];
-        let lines: Vec<&str> = all.iter().flatten().map(String::as_str).collect();
-        let told = [("kube-apiserver", 89), ("kube-system/coredns-7d9c", 60), ("pod 0", 50), ("kubelet", 40)];
-        assert_eq!(read(&lines), told.map(|(who, ago)| (who.to_owned(), 0, ago)));
-        assert!(heard(lines.iter().copied()).name_cgroups() && !heard(lines[..2].iter().copied()).name_cgroups());
-        // The list of a large pod's processes is longer than a line may be.
-        let cut = &lines[3][..lines[3].len() - 7];
-        assert_eq!(read(&[lines[2], cut]).len(), 1);
-        assert!(read(&lines[3..4]).is_empty(), "of which cgroup is not known");
+        let lines: Vec<&str> = line_pairs.iter().flatten().map(String::as_str).collect();
+        let kills = [("kube-apiserver", 89), ("kube-system/coredns-7d9c", 60), ("pod 0", 50), ("kubelet", 40)];
+        assert_eq!(parse_kills(&lines), kills.map(|(victim, ago)| (victim.to_owned(), 0, ago)));
+        assert!(
+            collect_kills(lines.iter().copied()).has_cgroup_victims()
+                && !collect_kills(lines[..2].iter().copied()).has_cgroup_victims()
+        );
+        // The process list of a large pod exceeds the line length limit.
+        let truncated = &lines[3][..lines[3].len() - 7];
+        assert_eq!(parse_kills(&[lines[2], truncated]).len(), 1);
+        assert!(parse_kills(&lines[3..4]).is_empty(), "of which cgroup is not known");
     }
 
     #[test]
-    fn the_kill_of_a_whole_container_is_one_kill_of_its_process() {
+    fn counts_group_kill_once() {
         let killed = |time: &str| {
             format!("kern: err: [2026-02-17T09:59:{time}Z]: Out of memory: Killed process 10843 (etcd) anon-rss:5064kB")
         };
         let group = "kern: err: [2026-02-17T09:59:00.652105Z]: Tasks in /kubepods/burstable/pod3902af1e/ed9dcd83 are going to be killed due to memory.oom.group set";
-        let told = read(&[&killed("00.652078"), group, &killed("00.652109"), &killed("20")]);
-        assert_eq!(told.iter().map(|(_, _, ago)| *ago).collect::<Vec<_>>(), [59, 40]);
+        let kills = parse_kills(&[&killed("00.652078"), group, &killed("00.652109"), &killed("20")]);
+        assert_eq!(kills.iter().map(|(_, _, ago)| *ago).collect::<Vec<_>>(), [59, 40]);
     }
 
     #[test]
-    fn what_is_no_kill_is_none() {
-        let told = read(&[
+    fn ignores_lines_that_are_not_kills() {
+        let kills = parse_kills(&[
             "kern: warning: [2026-02-17T09:59:55Z]: kube-apiserver invoked oom-killer: gfp_mask=0xcc0(GFP_KERNEL), order=0, oom_score_adj=-997\n",
             "kern: warning: [2026-02-17T09:59:55Z]: oom-kill:constraint=CONSTRAINT_NONE,nodemask=(null),cpuset=/,mems_allowed=0,global_oom,task=kube-apiserver,pid=2735,uid=65534\n",
             "user:    info: [2026-02-17T09:59:55Z]: someone wrote: Killed process 1 (kube-apiserver)",
@@ -307,34 +309,38 @@ mod tests {
             "Out of memory: Killed process 1 (kube-apiserver)",
             "",
         ]);
-        assert!(told.is_empty(), "{told:?}");
+        assert!(kills.is_empty(), "{kills:?}");
     }
 
     #[test]
-    fn nobody_elses_kills_displace_those_of_the_api_server() {
+    fn other_kills_do_not_evict_apiserver_kills() {
         let first = "kern: err: [2026-02-17T09:58:00.1Z]: Out of memory: Killed process 2735 (kube-apiserver) total-vm:1kB, anon-rss:1505564kB";
         let storm: Vec<[String; 2]> = (0..4_000)
-            .map(|at| {
-                by_talos("2026-02-17T09:59:00Z", &format!("kubepods/besteffort/pod{}", at % 500), ["", "7"][at % 2])
+            .map(|index| {
+                talos_kill_lines(
+                    "2026-02-17T09:59:00Z",
+                    &format!("kubepods/besteffort/pod{}", index % 500),
+                    ["", "7"][index % 2],
+                )
             })
             .collect();
         let etcd = first.replace("kube-apiserver", "etcd").replace("58:00", "58:10");
         let mut lines = vec![first, &etcd];
         lines.extend(storm.iter().flatten().map(String::as_str));
-        let told = read(&lines);
-        assert_eq!((told.len(), &told[0]), (KILLS_MAX + 1, &("kube-apiserver".to_owned(), 1_541_697_536, 119)));
-        assert_eq!(told[1].0, "etcd");
-        assert_eq!(read(&[first; 1_000]).len(), KILLS_MAX);
+        let kills = parse_kills(&lines);
+        assert_eq!((kills.len(), &kills[0]), (MAX_KILLS + 1, &("kube-apiserver".to_owned(), 1_541_697_536, 119)));
+        assert_eq!(kills[1].0, "etcd");
+        assert_eq!(parse_kills(&[first; 1_000]).len(), MAX_KILLS);
     }
 
     #[test]
-    fn a_clock_that_is_ahead_makes_no_age_and_a_cut_line_no_harm() {
+    fn tolerates_future_timestamps_and_truncated_lines() {
         let line = "kern: err: [2026-02-17T11:00:00Z]: Out of memory: Killed process 9 (kube-apiserver)";
-        assert_eq!(read(&[line]), [("kube-apiserver".to_owned(), 0, 0)]);
-        let [aimed, victims] = by_talos("2026-02-17T11:00:00Z", "a/podé", "1");
-        for line in [line, &aimed, &victims] {
+        assert_eq!(parse_kills(&[line]), [("kube-apiserver".to_owned(), 0, 0)]);
+        let [sigkill, victims] = talos_kill_lines("2026-02-17T11:00:00Z", "a/podé", "1");
+        for line in [line, &sigkill, &victims] {
             for end in (0..line.len()).filter(|end| line.is_char_boundary(*end)) {
-                let _ = read(&[&aimed, &line[..end], &victims]);
+                let _ = parse_kills(&[&sigkill, &line[..end], &victims]);
             }
         }
     }

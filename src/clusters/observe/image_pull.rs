@@ -1,56 +1,59 @@
-//! Whether the API server's image is being pulled, according to the log of the container runtime.
+//! Detects an in-progress pull of the API server's image in the container runtime's log.
 //!
-//! A kubelet logs a pull only after it failed, and a pull can take a quarter of an hour. containerd logs its beginning
-//! and its end. On Talos containerd writes JSON, elsewhere it writes text: `PullImage "IMAGE"`, then `PullImage "IMAGE"
-//! returns …` or `PullImage "IMAGE" failed`. All other lines are ignored.
+//! The kubelet logs a pull only after it fails, and a pull can take 15 minutes. containerd logs its start and its end,
+//! as JSON on Talos and as text elsewhere: `PullImage "IMAGE"`, then `PullImage "IMAGE" returns …` or `PullImage
+//! "IMAGE" failed`. All other lines are ignored.
 
 use std::time::Duration;
 
 use defib_engine::observation::{APISERVER, KubeletLog, PodStartFailure, PodStartProblem};
 use serde_json::Value;
 
-use super::log_time::{ago, at_ms};
-use crate::client::detail;
+use super::log_time::{age_at, parse_rfc3339_ms};
+use crate::client::sanitize_detail;
 
 /// Longer lines are ignored.
-const LINE_BYTES_MAX: usize = 16 * 1024;
+const MAX_LINE_BYTES: usize = 16 * 1024;
 
-/// The last log line about a pull.
-struct Pull {
+/// A log line about an image pull.
+struct ImagePullEvent {
     image: String,
-    ended: bool,
+    finished: bool,
     ago: Duration,
 }
 
-/// Completes the kubelet's log with the log of its runtime. A pull that began later is the reason why the pod does not
-/// run. A pull that ended later has solved the problem with the image.
+/// Merges the runtime's log into the kubelet log facts. A pull that started later is the reason why the pod is not
+/// running. A pull that finished later clears an image error.
 #[must_use]
-pub fn complete(said: KubeletLog, runtime: &str, now_unix_ms: i64) -> KubeletLog {
-    let Some(pull) = runtime.lines().filter_map(|line| read(line, now_unix_ms)).next_back() else { return said };
-    let since = said.pod_failure.as_ref().is_none_or(|trouble| pull.ago < trouble.age);
-    let waits = said.back_off.as_ref().is_some_and(|wait| wait.last_logged_ago < pull.ago);
-    let of_image = said.pod_failure.as_ref().is_some_and(|trouble| trouble.kind == PodStartProblem::Image);
-    match (pull.ended, since) {
-        (false, true) if !waits => {
-            let trouble = PodStartFailure { kind: PodStartProblem::Pulling, message: pull.image, age: pull.ago };
-            KubeletLog { pod_failure: Some(trouble), ..said }
+pub fn merge_runtime_log(kubelet_log: KubeletLog, runtime_log: &str, now_unix_ms: i64) -> KubeletLog {
+    let Some(pull) = runtime_log.lines().filter_map(|line| parse_pull_event(line, now_unix_ms)).next_back() else {
+        return kubelet_log;
+    };
+    let pull_is_newer = kubelet_log.pod_failure.as_ref().is_none_or(|pod_error| pull.ago < pod_error.age);
+    let in_backoff = kubelet_log.back_off.as_ref().is_some_and(|backoff| backoff.last_logged_ago < pull.ago);
+    let is_image_error =
+        kubelet_log.pod_failure.as_ref().is_some_and(|pod_error| pod_error.kind == PodStartProblem::Image);
+    match (pull.finished, pull_is_newer) {
+        (false, true) if !in_backoff => {
+            let pod_error = PodStartFailure { kind: PodStartProblem::Pulling, message: pull.image, age: pull.ago };
+            KubeletLog { pod_failure: Some(pod_error), ..kubelet_log }
         }
-        (true, true) if of_image => KubeletLog { pod_failure: None, ..said },
-        _ => said,
+        (true, true) if is_image_error => KubeletLog { pod_failure: None, ..kubelet_log },
+        _ => kubelet_log,
     }
 }
 
-fn read(line: &str, now_unix_ms: i64) -> Option<Pull> {
-    if line.len() > LINE_BYTES_MAX || !line.contains("PullImage ") {
+fn parse_pull_event(line: &str, now_unix_ms: i64) -> Option<ImagePullEvent> {
+    if line.len() > MAX_LINE_BYTES || !line.contains("PullImage ") {
         return None;
     }
     let (time, message) = if line.starts_with('{') {
         let line: Value = serde_json::from_str(line).ok()?;
         (line.get("time")?.as_str()?.to_owned(), line.get("msg")?.as_str()?.to_owned())
     } else {
-        let (_, told) = line.split_once("time=\"")?;
-        let (time, told) = told.split_once('"')?;
-        let (_, message) = told.split_once("msg=\"")?;
+        let (_, rest) = line.split_once("time=\"")?;
+        let (time, rest) = rest.split_once('"')?;
+        let (_, message) = rest.split_once("msg=\"")?;
         (time.to_owned(), message.replace("\\\"", "\""))
     };
     let (image, after) = message.strip_prefix("PullImage \"")?.split_once('"')?;
@@ -58,9 +61,9 @@ fn read(line: &str, now_unix_ms: i64) -> Option<Pull> {
     if !name.starts_with(APISERVER) {
         return None;
     }
-    let ago = ago(at_ms(&time)?, now_unix_ms);
-    let ended = after.starts_with(" returns ") || after.starts_with(" failed");
-    Some(Pull { image: detail(image), ended, ago })
+    let ago = age_at(parse_rfc3339_ms(&time)?, now_unix_ms);
+    let finished = after.starts_with(" returns ") || after.starts_with(" failed");
+    Some(ImagePullEvent { image: sanitize_detail(image), finished, ago })
 }
 
 #[cfg(test)]
@@ -69,44 +72,55 @@ mod tests {
 
     /// 2026-04-17T14:53:09Z.
     const NOW: i64 = 1_776_437_589_000;
-    const BEGUN: &str = r#"{"level":"info","msg":"PullImage \"registry.k8s.io/kube-apiserver:v1.34.2\"","time":"2026-04-17T14:52:09.944125027Z"}"#;
-    const ENDED: &str = r#"{"level":"info","msg":"PullImage \"registry.k8s.io/kube-apiserver:v1.34.2\" returns image reference \"sha256:a5f569d49a979d9f62c742edf7a6b6ee8b3cf5855e05dacb0647445bb62ffb85\"","time":"2026-04-17T14:52:11.398295207Z"}"#;
+    const PULL_STARTED: &str = r#"{"level":"info","msg":"PullImage \"registry.k8s.io/kube-apiserver:v1.34.2\"","time":"2026-04-17T14:52:09.944125027Z"}"#;
+    const PULL_FINISHED: &str = r#"{"level":"info","msg":"PullImage \"registry.k8s.io/kube-apiserver:v1.34.2\" returns image reference \"sha256:a5f569d49a979d9f62c742edf7a6b6ee8b3cf5855e05dacb0647445bb62ffb85\"","time":"2026-04-17T14:52:11.398295207Z"}"#;
 
-    fn failed(ago_s: u64) -> KubeletLog {
+    fn image_error_log(ago_s: u64) -> KubeletLog {
         let ago = Duration::from_secs(ago_s);
-        let trouble =
+        let pod_error =
             PodStartFailure { kind: PodStartProblem::Image, message: "Back-off pulling image".to_owned(), age: ago };
-        KubeletLog { pod_failure: Some(trouble), ..KubeletLog::default() }
+        KubeletLog { pod_failure: Some(pod_error), ..KubeletLog::default() }
     }
 
     #[test]
-    fn a_pull_that_began_and_did_not_end_is_under_way() {
-        let trouble = complete(KubeletLog::default(), BEGUN, NOW).pod_failure.unwrap();
+    fn unfinished_pull_is_in_progress() {
+        let pod_error = merge_runtime_log(KubeletLog::default(), PULL_STARTED, NOW).pod_failure.unwrap();
         let image = "registry.k8s.io/kube-apiserver:v1.34.2";
         assert_eq!(
-            (trouble.kind, trouble.message.as_str(), trouble.age.as_secs()),
+            (pod_error.kind, pod_error.message.as_str(), pod_error.age.as_secs()),
             (PodStartProblem::Pulling, image, 59)
         );
-        assert_eq!(complete(KubeletLog::default(), &format!("{BEGUN}\n{ENDED}"), NOW), KubeletLog::default());
+        assert_eq!(
+            merge_runtime_log(KubeletLog::default(), &format!("{PULL_STARTED}\n{PULL_FINISHED}"), NOW),
+            KubeletLog::default()
+        );
         let text = r#"time="2026-04-17T14:52:09.944125027Z" level=info msg="PullImage \"registry.k8s.io/kube-apiserver:v1.34.2\"""#;
-        assert_eq!(complete(KubeletLog::default(), text, NOW).pod_failure, Some(trouble));
+        assert_eq!(merge_runtime_log(KubeletLog::default(), text, NOW).pod_failure, Some(pod_error));
     }
 
     #[test]
-    fn what_was_said_last_counts() {
-        assert_eq!(complete(failed(10), BEGUN, NOW), failed(10));
-        assert_eq!(complete(failed(600), BEGUN, NOW).pod_failure.unwrap().kind, PodStartProblem::Pulling);
-        assert_eq!(complete(failed(600), ENDED, NOW), KubeletLog::default());
-        assert_eq!(complete(failed(10), ENDED, NOW), failed(10));
+    fn newest_event_wins() {
+        assert_eq!(merge_runtime_log(image_error_log(10), PULL_STARTED, NOW), image_error_log(10));
+        assert_eq!(
+            merge_runtime_log(image_error_log(600), PULL_STARTED, NOW).pod_failure.unwrap().kind,
+            PodStartProblem::Pulling
+        );
+        assert_eq!(merge_runtime_log(image_error_log(600), PULL_FINISHED, NOW), KubeletLog::default());
+        assert_eq!(merge_runtime_log(image_error_log(10), PULL_FINISHED, NOW), image_error_log(10));
     }
 
     #[test]
-    fn other_images_and_other_lines_are_passed_over() {
-        let other = BEGUN.replace("kube-apiserver", "pause");
-        for line in
-            [other.as_str(), "", "{", "PullImage ", "{\"msg\":\"PullImage \\\"\"}", "time=\"x\" msg=\"PullImage \\\""]
-        {
-            assert_eq!(complete(KubeletLog::default(), line, NOW), KubeletLog::default(), "{line}");
+    fn ignores_other_images_and_malformed_lines() {
+        let other_image = PULL_STARTED.replace("kube-apiserver", "pause");
+        for line in [
+            other_image.as_str(),
+            "",
+            "{",
+            "PullImage ",
+            "{\"msg\":\"PullImage \\\"\"}",
+            "time=\"x\" msg=\"PullImage \\\"",
+        ] {
+            assert_eq!(merge_runtime_log(KubeletLog::default(), line, NOW), KubeletLog::default(), "{line}");
         }
     }
 }

@@ -1,24 +1,24 @@
-//! When a line of a log was written, and how long before the request for the log that was.
+//! Parses log timestamps and computes their age.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use defib_engine::time::UnixMs;
 
-/// A time in the format of RFC 3339, as milliseconds since 1970. None if the text is not such a time.
-pub(super) fn at_ms(text: &str) -> Option<i64> {
-    let at = humantime::parse_rfc3339_weak(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
-    i64::try_from(at.as_millis()).ok()
+/// Parses an RFC 3339 timestamp into Unix milliseconds.
+pub(super) fn parse_rfc3339_ms(text: &str) -> Option<i64> {
+    let since_epoch = humantime::parse_rfc3339_weak(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    i64::try_from(since_epoch.as_millis()).ok()
 }
 
-/// The age at `now_unix_ms` of a line from `at_ms`. Zero if the line is in the future by the machine's clock.
-pub(super) fn ago(at_ms: i64, now_unix_ms: i64) -> Duration {
+/// Returns the age of `at_ms` at `now_unix_ms`, or zero if it is in the future.
+pub(super) fn age_at(at_ms: i64, now_unix_ms: i64) -> Duration {
     UnixMs(now_unix_ms).since(UnixMs(at_ms))
 }
 
-/// The time and the text of a line of Talos's `Dmesg`, `FACILITY: PRIORITY: [TIME]: MESSAGE`. None if the kernel did
-/// not write the line itself.
-pub(super) fn kernel_line(line: &str) -> Option<(i64, &str)> {
+/// Splits a line of Talos's `Dmesg`, `FACILITY: PRIORITY: [TIME]: MESSAGE`, into time and message. Returns `None`
+/// unless the facility is the kernel's.
+pub(super) fn parse_kernel_line(line: &str) -> Option<(i64, &str)> {
     let (head, message) = line.split_once("]: ")?;
     let (facility, time) = head.split_once('[')?;
-    facility.starts_with("kern").then_some((at_ms(time)?, message))
+    facility.starts_with("kern").then_some((parse_rfc3339_ms(time)?, message))
 }

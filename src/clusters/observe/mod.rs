@@ -1,32 +1,32 @@
-//! Probes of the clusters: the only part of defib that observes them.
+//! Cluster probes. No other part of defib observes the clusters.
 //!
-//! An [`Observer`] has a client for everything that the configuration allows defib to ask. It asks one thing at a time
-//! of each target and kind. [`run`] asks all of it on a schedule, and asks at once for what the engine requests. A
-//! probe ends by its deadline, in an [`Observation`]. It never panics and never delays another probe. Not here: what an
-//! observation means (the engine).
+//! An [`ClusterObserver`] has a client for every configured probe, and runs at most one probe per target and kind at a
+//! time. [`scheduler`] runs all probes on a schedule, and runs those that the engine requests immediately. A probe
+//! produces an [`Observation`] by its deadline. It never panics and never delays another probe. The engine interprets
+//! the observations.
 
-pub mod applied;
+pub mod adaptive_timeout;
+pub mod config_apply;
 pub mod disk_errors;
 pub mod dmesg;
+pub mod exit_logs;
 pub mod image_pull;
+pub mod kernel_stalls;
 pub mod klog;
-pub mod last_words;
 mod log_time;
-pub mod patience;
-mod pod_trouble;
+mod pod_errors;
 pub mod poll;
-pub mod run;
-pub mod stalls;
-mod starting;
-mod watched;
+pub mod scheduler;
+mod startup;
+mod watch_cache;
 mod workers;
 
 #[cfg(test)]
-mod amplified;
+mod amplification_tests;
 #[cfg(test)]
-mod hostile;
+mod hostile_server_tests;
 #[cfg(test)]
-mod standstill;
+mod suspend_tests;
 #[cfg(test)]
 mod tests;
 
@@ -45,226 +45,234 @@ use defib_engine::observation::{
 };
 use tokio::sync::{Mutex, mpsc};
 
-use self::patience::{Deadlines, Patience};
-use self::starting::Starting;
-use self::watched::Watched;
-use self::workers::Workers;
+use self::adaptive_timeout::{AdaptiveTimeout, ProbeDeadlines};
+use self::startup::StartupTracker;
+use self::watch_cache::TalosWatchCache;
+use self::workers::WorkersProbe;
 pub use self::workers::addresses as worker_addresses;
-use crate::client::cluster_api::Management;
+use crate::client::cluster_api::ClusterApiClient;
 use crate::client::endpoint::ControlPlaneEndpoint;
-use crate::client::etcd::Member;
-use crate::client::etcd::workloads::Inventory;
-use crate::client::exposition::Exposition;
-use crate::client::kubernetes::Kubernetes;
-use crate::client::talos::Talos;
-use crate::clients::{Clients, ClusterClients};
-use crate::hypervisor::{self, Machine};
-use crate::snapshot::SnapshotFolder;
-use poll::certificates::Servers;
-use poll::credentials::Own;
+use crate::client::etcd::EtcdMemberClient;
+use crate::client::etcd::workloads::WorkloadTracker;
+use crate::client::exposition::MetricsClient;
+use crate::client::kubernetes::ApiServerClient;
+use crate::client::talos::TalosClient;
+use crate::clients::{ClusterClients, FleetClients};
+use crate::hypervisor::{self, VmHandle};
+use crate::snapshot::SnapshotDirectory;
+use poll::certificates::NodeTlsPorts;
+use poll::credentials::ClusterCredentials;
 
-/// A poll keeps its own deadline. If it takes this much longer, it is stopped, so that no error in defib's code blocks
-/// a probe.
-const GRACE: Duration = Duration::from_millis(250);
+/// Each probe enforces its own deadline. A probe that overruns it by this much is cancelled, so that a bug in defib
+/// cannot block it.
+const DEADLINE_GRACE: Duration = Duration::from_millis(250);
 
-/// At most this many reports of watches can wait. Further ones are dropped, and the next round asks.
-const CHANGES_MAX: usize = 256;
+/// Capacity of the queue of watch notifications. Further ones are dropped; the next scheduled probe sees the change.
+const MAX_PENDING_CHANGES: usize = 256;
 
-/// Probes everything that the configuration allows.
+/// Runs every configured probe.
 #[derive(Debug)]
-pub struct Observer {
-    probes: BTreeMap<(ProbeTarget, ProbeKind), Probe>,
-    /// The nodes that have Talos.
-    watched: BTreeMap<ProbeTarget, Watched>,
-    /// The workers of each cluster, by its name.
-    workers: BTreeMap<String, Arc<Workers>>,
-    /// The probes whose answers may have changed, as watches report them.
+pub struct ClusterObserver {
+    probes: BTreeMap<(ProbeTarget, ProbeKind), ProbeSlot>,
+    /// The watches of the nodes that have the Talos API.
+    watches: BTreeMap<ProbeTarget, TalosWatchCache>,
+    /// The workers of each cluster, by cluster name.
+    workers: BTreeMap<String, Arc<WorkersProbe>>,
+    /// The probes whose results may have changed, as reported by watches.
     changes: Mutex<mpsc::Receiver<(ProbeTarget, ProbeKind)>>,
-    clients: Arc<Clients>,
+    clients: Arc<FleetClients>,
     clock: Clock,
 }
 
-/// One target and kind that can be probed.
+/// The client and state for one target and probe kind.
 #[derive(Debug)]
-struct Probe {
+struct ProbeSlot {
     path: ProbePath,
-    client: Client,
-    /// Locked during a probe, so that only one a target and kind is under way.
-    turn: Mutex<Starting>,
-    patience: std::sync::Mutex<Patience>,
+    client: ProbeClient,
+    /// Locked during a probe, so that at most one is in flight per target and kind.
+    startup: Mutex<StartupTracker>,
+    timeout: std::sync::Mutex<AdaptiveTimeout>,
 }
 
-/// The client that a probe uses.
 #[derive(Debug)]
-enum Client {
-    Talos(Arc<Talos>),
-    Etcd(Arc<Member>),
-    Apiserver(Arc<Kubernetes>),
+enum ProbeClient {
+    Talos(Arc<TalosClient>),
+    Etcd(Arc<EtcdMemberClient>),
+    Apiserver(Arc<ApiServerClient>),
     Vip(Arc<ControlPlaneEndpoint>),
-    Metrics(Arc<Exposition>),
-    Own(Own),
-    Snapshots(Arc<SnapshotFolder>),
-    Logs(Arc<poll::logs::Received>),
-    /// Of the cluster with this name.
-    SafetyNets(String),
-    Canary(SocketAddr),
-    Certificates(Servers),
-    Hypervisor(Arc<dyn Machine>),
-    Workers(Arc<Workers>),
-    /// About the node with this name and address.
-    ClusterApi(Arc<Management>, String, IpAddr),
-    Workloads(Box<Inventory>),
-    /// For a server without a credential: whether it takes connections.
+    Metrics(Arc<MetricsClient>),
+    Credentials(ClusterCredentials),
+    Snapshots(Arc<SnapshotDirectory>),
+    Logs(Arc<poll::logs::ReceivedLogs>),
+    /// Holds the cluster name.
+    SubsystemHealth(String),
+    NetworkCheck(SocketAddr),
+    Certificates(NodeTlsPorts),
+    Hypervisor(Arc<dyn VmHandle>),
+    Workers(Arc<WorkersProbe>),
+    /// Holds the node's name and address.
+    ClusterApi(Arc<ClusterApiClient>, String, IpAddr),
+    Workloads(Box<WorkloadTracker>),
+    /// Checks only that the port accepts connections. Used if there is no credential for the server.
     Port(SocketAddr),
 }
 
-impl Observer {
-    /// Makes a client for everything that the configuration allows. Opens no file and dials no server.
+impl ClusterObserver {
+    /// Creates a client for every configured probe. Opens no files or connections.
     #[must_use]
-    pub fn new(clusters: &[ClusterConfig], canaries: &[SocketAddr], clock: Clock) -> Observer {
-        Observer::through(Arc::new(Clients::new(clusters)), canaries, clock)
+    pub fn new(clusters: &[ClusterConfig], canaries: &[SocketAddr], clock: Clock) -> ClusterObserver {
+        ClusterObserver::with_clients(Arc::new(FleetClients::new(clusters)), canaries, clock)
     }
 
-    /// The same with clients that other parts use, too.
+    /// Like [`Self::new`], but uses shared clients.
     #[must_use]
-    pub fn through(clients: Arc<Clients>, canaries: &[SocketAddr], clock: Clock) -> Observer {
+    pub fn with_clients(clients: Arc<FleetClients>, canaries: &[SocketAddr], clock: Clock) -> ClusterObserver {
         let mut probes = BTreeMap::new();
         let mut add = |target, kind, path, client| {
-            let probe = Probe { path, client, turn: Mutex::default(), patience: std::sync::Mutex::default() };
+            let probe = ProbeSlot { path, client, startup: Mutex::default(), timeout: std::sync::Mutex::default() };
             probes.insert((target, kind), probe);
         };
         for canary in canaries {
             let kind = ProbeKind::Canary;
-            add(ProbeTarget::NetworkCheck(canary.to_string()), kind, kind.spec().path, Client::Canary(*canary));
+            add(
+                ProbeTarget::NetworkCheck(canary.to_string()),
+                kind,
+                kind.spec().path,
+                ProbeClient::NetworkCheck(*canary),
+            );
         }
         for cluster in clients.clusters() {
             let nodes: Vec<_> = cluster.nodes.keys().cloned().collect();
             for spec in cluster.config.enabled_probes().chain(cluster.config.port_only_probes()) {
                 for target in spec.kind.targets(&cluster.config.name, &nodes) {
-                    let port = || port(&cluster.config, &target, spec.kind).map(Client::Port);
-                    let Some(client) = client(cluster, &target, spec).or_else(port) else { continue };
-                    let path = if matches!(client, Client::Talos(_)) { ProbePath::Talos } else { spec.path };
+                    let port = || port_check_address(&cluster.config, &target, spec.kind).map(ProbeClient::Port);
+                    let Some(client) = build_client(cluster, &target, spec).or_else(port) else { continue };
+                    let path = if matches!(client, ProbeClient::Talos(_)) { ProbePath::Talos } else { spec.path };
                     add(target, spec.kind, path, client);
                 }
             }
         }
-        let (changed, changes) = mpsc::channel(CHANGES_MAX);
-        let watch = |((target, kind), probe): (&(ProbeTarget, ProbeKind), &Probe)| match (kind, &probe.client) {
-            (ProbeKind::TalosStage, Client::Talos(client)) => {
-                Some((target.clone(), Watched::new(target.clone(), Arc::clone(client), clock, changed.clone())))
-            }
+        let (changes_tx, changes) = mpsc::channel(MAX_PENDING_CHANGES);
+        let watch = |((target, kind), probe): (&(ProbeTarget, ProbeKind), &ProbeSlot)| match (kind, &probe.client) {
+            (ProbeKind::TalosStage, ProbeClient::Talos(client)) => Some((
+                target.clone(),
+                TalosWatchCache::new(target.clone(), Arc::clone(client), clock, changes_tx.clone()),
+            )),
             _ => None,
         };
-        let watched = probes.iter().filter_map(watch).collect();
-        let workers = |((target, _), probe): (&(ProbeTarget, ProbeKind), &Probe)| match &probe.client {
-            Client::Workers(workers) => Some((target.cluster()?.clone(), Arc::clone(workers))),
+        let watches = probes.iter().filter_map(watch).collect();
+        let workers = |((target, _), probe): (&(ProbeTarget, ProbeKind), &ProbeSlot)| match &probe.client {
+            ProbeClient::Workers(workers) => Some((target.cluster()?.clone(), Arc::clone(workers))),
             _ => None,
         };
         let workers = probes.iter().filter_map(workers).collect();
-        Observer { probes, watched, workers, changes: Mutex::new(changes), clients, clock }
+        ClusterObserver { probes, watches, workers, changes: Mutex::new(changes), clients, clock }
     }
 
-    /// How long the next rounds of this target are put off.
-    fn rest(&self, target: &ProbeTarget, kind: ProbeKind) -> Duration {
-        self.probes.get(&(target.clone(), kind)).map_or(Duration::ZERO, |probe| probe.patience().rest())
+    /// Returns the backoff before the next scheduled probe of this target and kind.
+    fn backoff(&self, target: &ProbeTarget, kind: ProbeKind) -> Duration {
+        self.probes.get(&(target.clone(), kind)).map_or(Duration::ZERO, |probe| probe.lock_timeout().backoff())
     }
 
-    /// Everything that can be asked, in order.
+    /// Returns all configured probes, sorted.
     #[must_use]
-    pub fn wishes(&self) -> Vec<(ProbeTarget, ProbePath, ProbeKind)> {
+    pub fn probe_requests(&self) -> Vec<(ProbeTarget, ProbePath, ProbeKind)> {
         self.probes.iter().map(|((target, kind), probe)| (target.clone(), probe.path, *kind)).collect()
     }
 
-    /// The snapshot folders of all clusters that have a schedule for snapshots.
-    pub fn snapshot_folders(&self) -> impl Iterator<Item = &Arc<SnapshotFolder>> {
+    /// Returns the snapshot directories of all clusters that have a snapshot schedule.
+    pub fn snapshot_dirs(&self) -> impl Iterator<Item = &Arc<SnapshotDirectory>> {
         self.probes.values().filter_map(|probe| match &probe.client {
-            Client::Snapshots(snapshots) => Some(snapshots),
+            ProbeClient::Snapshots(snapshots) => Some(snapshots),
             _ => None,
         })
     }
 
-    /// The clock that stamps observations.
+    /// Returns the clock that timestamps observations.
     #[must_use]
     pub fn clock(&self) -> Clock {
         self.clock
     }
 
-    /// Asks one thing once, and returns the observation. The request is always sent after this call: if an earlier one
-    /// is still under way, this call waits for its end and asks again. A probe that is not configured gives *unknown*,
-    /// with a reason on our own side.
+    /// Runs one probe. The request is always sent after this call: if an earlier one is in flight, waits for it to
+    /// finish and sends a new one. An unconfigured probe is *unknown*, with a local cause.
     pub async fn probe(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
-        self.ask(target, kind, true).await
+        self.run_probe(target, kind, true).await
     }
 
-    /// The same for scheduled probes. No caller waits for the answer, so a hypervisor's recent report about all of its
-    /// machines is enough, and so is an answer of Talos that [still stands](watched).
-    pub async fn probe_in_turn(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
-        let watched = self.watched.get(target);
-        let observation = match watched.and_then(|watched| watched.repeat(kind)) {
-            Some(repeated) => repeated,
-            None => self.ask(target, kind, false).await,
+    /// Runs a scheduled probe. No caller waits for the result, so a hypervisor's recent VM list or a [cached](watched)
+    /// Talos response is enough.
+    pub async fn probe_scheduled(&self, target: &ProbeTarget, kind: ProbeKind) -> Observation {
+        let watch = self.watches.get(target);
+        let observation = match watch.and_then(|watch| watch.cached_observation(kind)) {
+            Some(cached) => cached,
+            None => self.run_probe(target, kind, false).await,
         };
-        if let (Some(watched), ProbeKind::TalosStage) = (watched, kind) {
-            watched.tend();
+        if let (Some(watch), ProbeKind::TalosStage) = (watch, kind) {
+            watch.ensure_watches();
         }
         observation
     }
 
-    async fn ask(&self, target: &ProbeTarget, kind: ProbeKind, closely: bool) -> Observation {
-        let observed = |path, sent, seen| {
+    async fn run_probe(&self, target: &ProbeTarget, kind: ProbeKind, bypass_cache: bool) -> Observation {
+        let make_observation = |path, sent, outcome| {
             let (target, at) = (target.clone(), self.clock.tick());
-            Observation { target, path, kind, sent_at: sent, finished_at: at, outcome: seen }
+            Observation { target, path, kind, sent_at: sent, finished_at: at, outcome }
         };
         let Some(probe) = self.probes.get(&(target.clone(), kind)) else {
-            let why = UnknownCause::LocalError(format!("no source is configured for {} of {target}", kind.name()));
-            return observed(ProbePath::Direct, self.clock.tick(), ProbeOutcome::Unknown(why));
+            let cause = UnknownCause::LocalError(format!("no source is configured for {} of {target}", kind.name()));
+            return make_observation(ProbePath::Direct, self.clock.tick(), ProbeOutcome::Unknown(cause));
         };
-        let mut starting = probe.turn.lock().await;
+        let mut startup = probe.startup.lock().await;
         let sent = self.clock.tick();
-        let asked = AwakeInstant::now();
+        let started = AwakeInstant::now();
         let deadlines = match (&probe.client, kind) {
-            (Client::Talos(_), ProbeKind::EtcdReadLinearizable) => Deadlines::only(poll::talos::READ_WITHIN),
+            (ProbeClient::Talos(_), ProbeKind::EtcdReadLinearizable) => {
+                ProbeDeadlines::uniform(poll::talos::QUORUM_READ_DEADLINE)
+            }
             // If a QEMU hangs, its host reports that after 3 s, even if earlier answers were faster.
-            (Client::Hypervisor(_), kind) => Deadlines::only(kind.deadline()),
-            _ => probe.patience().deadlines(kind),
+            (ProbeClient::Hypervisor(_), kind) => ProbeDeadlines::uniform(kind.deadline()),
+            _ => probe.lock_timeout().deadlines(kind),
         };
-        let seen = awake_time::timeout(deadlines.whole + GRACE, probe.client.ask(kind, deadlines, closely)).await;
-        let seen = seen.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
-        let took = asked.elapsed();
-        probe.learn(&seen, took);
-        let path = if let Client::Vip(endpoint) = &probe.client { endpoint.path() } else { probe.path };
-        let observation = observed(path, sent, starting.read(kind, seen, sent));
-        if let Some(watched) = self.watched.get(target) {
-            watched.see(&observation);
+        let outcome =
+            awake_time::timeout(deadlines.total + DEADLINE_GRACE, probe.client.probe(kind, deadlines, bypass_cache))
+                .await;
+        let outcome = outcome.unwrap_or(ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Response)));
+        let elapsed = started.elapsed();
+        probe.record_outcome(&outcome, elapsed);
+        let path = if let ProbeClient::Vip(endpoint) = &probe.client { endpoint.path() } else { probe.path };
+        let observation = make_observation(path, sent, startup.interpret(kind, outcome, sent));
+        if let Some(watch) = self.watches.get(target) {
+            watch.record(&observation);
         }
         if let Some(workers) = target.cluster().and_then(|cluster| self.workers.get(cluster)) {
-            workers.see(&observation);
+            workers.record(&observation);
         }
         observation
     }
 }
 
-/// The client for this kind of probe. None if the configuration has no source for it.
-fn client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> Option<Client> {
+/// Returns the client for this probe kind, or `None` if no source is configured for it.
+fn build_client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> Option<ProbeClient> {
     let node = target.node().and_then(|node| cluster.nodes.get(node));
     let config = &cluster.config;
-    let talos = || Some(Client::Talos(Arc::clone(node?.talos.as_ref()?)));
-    let etcd = || Some(Client::Etcd(Arc::clone(node?.member.as_ref()?)));
+    let talos = || Some(ProbeClient::Talos(Arc::clone(node?.talos.as_ref()?)));
+    let etcd = || Some(ProbeClient::Etcd(Arc::clone(node?.member.as_ref()?)));
     match spec.requires {
         ProbeRequirement::Talos => talos(),
         ProbeRequirement::Etcd if spec.kind == ProbeKind::EtcdWorkloads => {
             let members = cluster.nodes.values().map(|node| node.member.clone()).collect::<Option<_>>()?;
-            Some(Client::Workloads(Box::new(Inventory::new(members))))
+            Some(ProbeClient::Workloads(Box::new(WorkloadTracker::new(members))))
         }
         ProbeRequirement::Etcd => etcd(),
         ProbeRequirement::EtcdOrTalos => etcd().or_else(talos),
-        ProbeRequirement::KubernetesOrEtcd => Some(Client::Workers(Workers::new(cluster))),
-        ProbeRequirement::EtcdMetrics => Some(Client::Metrics(Arc::clone(node?.metrics.as_ref()?))),
+        ProbeRequirement::KubernetesOrEtcd => Some(ProbeClient::Workers(WorkersProbe::new(cluster))),
+        ProbeRequirement::EtcdMetrics => Some(ProbeClient::Metrics(Arc::clone(node?.metrics.as_ref()?))),
         ProbeRequirement::Kubernetes if spec.scope == ProbeScope::Vip => {
-            Some(Client::Vip(Arc::clone(cluster.vip.as_ref()?)))
+            Some(ProbeClient::Vip(Arc::clone(cluster.vip.as_ref()?)))
         }
-        ProbeRequirement::Kubernetes => Some(Client::Apiserver(Arc::clone(node?.apiserver.as_ref()?))),
-        ProbeRequirement::Credential => Some(Client::Own(Own {
+        ProbeRequirement::Kubernetes => Some(ProbeClient::Apiserver(Arc::clone(node?.apiserver.as_ref()?))),
+        ProbeRequirement::Credential => Some(ProbeClient::Credentials(ClusterCredentials {
             kubernetes: cluster.kubernetes.clone(),
             etcd: cluster.etcd.clone(),
             talos: cluster.talos.clone(),
@@ -272,96 +280,98 @@ fn client(cluster: &ClusterClients, target: &ProbeTarget, spec: &ProbeSpec) -> O
             ports: config.ports,
         })),
         ProbeRequirement::Snapshots => {
-            Some(Client::Snapshots(Arc::new(SnapshotFolder::new(&config.name, config.snapshots.as_ref()?))))
+            Some(ProbeClient::Snapshots(Arc::new(SnapshotDirectory::new(&config.name, config.snapshots.as_ref()?))))
         }
-        ProbeRequirement::Daemon => Some(Client::SafetyNets(config.name.clone())),
+        ProbeRequirement::Daemon => Some(ProbeClient::SubsystemHealth(config.name.clone())),
         ProbeRequirement::Nothing => {
             let talos = config.talos.as_ref().map(|_| config.ports.talos);
-            Some(Client::Certificates(Servers {
-                address: address(config, target)?,
+            Some(ProbeClient::Certificates(NodeTlsPorts {
+                address: node_address(config, target)?,
                 apiserver: config.ports.apiserver,
                 etcd: config.ports.etcd,
                 talos,
             }))
         }
-        ProbeRequirement::Hypervisor => cluster.nodes.get(target.node()?)?.vm.clone().map(Client::Hypervisor),
-        ProbeRequirement::ClusterApi => {
-            Some(Client::ClusterApi(cluster.cluster_api.clone()?, target.node()?.clone(), address(config, target)?))
-        }
-        ProbeRequirement::Logs => Some(Client::Logs(Arc::new(poll::logs::Received::of(config)?))),
+        ProbeRequirement::Hypervisor => cluster.nodes.get(target.node()?)?.vm.clone().map(ProbeClient::Hypervisor),
+        ProbeRequirement::ClusterApi => Some(ProbeClient::ClusterApi(
+            cluster.cluster_api.clone()?,
+            target.node()?.clone(),
+            node_address(config, target)?,
+        )),
+        ProbeRequirement::Logs => Some(ProbeClient::Logs(Arc::new(poll::logs::ReceivedLogs::for_cluster(config)?))),
     }
 }
 
-/// The server's port, for kinds of probe that learn something from it without a credential.
-fn port(config: &ClusterConfig, target: &ProbeTarget, kind: ProbeKind) -> Option<SocketAddr> {
+/// Returns the server's address for probe kinds that can use a port check without a credential.
+fn port_check_address(config: &ClusterConfig, target: &ProbeTarget, kind: ProbeKind) -> Option<SocketAddr> {
     let port = match kind {
         ProbeKind::Apiserver => config.ports.apiserver,
         ProbeKind::EtcdStatus => config.ports.etcd,
         _ => return None,
     };
-    Some(SocketAddr::new(address(config, target)?, port))
+    Some(SocketAddr::new(node_address(config, target)?, port))
 }
 
-fn address(config: &ClusterConfig, target: &ProbeTarget) -> Option<IpAddr> {
+fn node_address(config: &ClusterConfig, target: &ProbeTarget) -> Option<IpAddr> {
     let name = target.node()?;
     config.nodes.iter().find(|node| node.name == *name).map(|node| node.address)
 }
 
-impl Probe {
-    fn patience(&self) -> std::sync::MutexGuard<'_, Patience> {
-        self.patience.lock().unwrap_or_else(PoisonError::into_inner)
+impl ProbeSlot {
+    fn lock_timeout(&self) -> std::sync::MutexGuard<'_, AdaptiveTimeout> {
+        self.timeout.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes note of how long the first answer took.
-    fn learn(&self, seen: &ProbeOutcome, took: Duration) {
-        let mut patience = self.patience();
-        match seen {
-            // An answer that waits for etcd says nothing about the network to the API server.
+    /// Updates the adaptive timeout from a probe's outcome and latency.
+    fn record_outcome(&self, outcome: &ProbeOutcome, elapsed: Duration) {
+        let mut timeout = self.lock_timeout();
+        match outcome {
+            // A response that waited for etcd does not measure the network latency to the API server.
             ProbeOutcome::Healthy(ProbeData::Apiserver(facts)) if !facts.ready => {}
-            ProbeOutcome::Healthy(ProbeData::Vip(vip)) => patience.answered(vip.connect + vip.handshake),
-            ProbeOutcome::Healthy(_) => patience.answered(took),
-            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)) => patience.was_silent(),
+            ProbeOutcome::Healthy(ProbeData::Vip(vip)) => timeout.record_response(vip.connect + vip.handshake),
+            ProbeOutcome::Healthy(_) => timeout.record_response(elapsed),
+            ProbeOutcome::Unhealthy(ProbeFailure::Timeout(_)) => timeout.record_timeout(),
             ProbeOutcome::Unhealthy(ProbeFailure::Status { code: 429, .. }) => {
-                let asked = match &self.client {
-                    Client::Apiserver(client) => client.asked_for_rest(),
+                let retry_after = match &self.client {
+                    ProbeClient::Apiserver(client) => client.retry_after(),
                     _ => None,
                 };
-                patience.was_turned_away(asked);
+                timeout.record_throttled(retry_after);
             }
             ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_) => {}
         }
     }
 }
 
-impl Client {
-    async fn ask(&self, kind: ProbeKind, deadlines: Deadlines, closely: bool) -> ProbeOutcome {
-        let deadline = deadlines.whole;
+impl ProbeClient {
+    async fn probe(&self, kind: ProbeKind, deadlines: ProbeDeadlines, bypass_cache: bool) -> ProbeOutcome {
+        let deadline = deadlines.total;
         match self {
-            Client::Talos(client) => poll::talos::poll(client, kind, closely, deadline).await,
-            Client::Etcd(client) => poll::etcd::poll(client, kind, deadline).await,
-            Client::Apiserver(client) => poll::apiserver::poll(client, kind, deadlines).await,
-            Client::Vip(client) => poll::vip::poll(client, kind, deadlines).await,
-            Client::Metrics(client) => poll::etcd_metrics::poll(client, kind, deadline).await,
-            Client::Own(own) => poll::credentials::poll(own, kind, deadline).await,
-            Client::Snapshots(snapshots) => poll::snapshots::poll(snapshots, kind, deadline).await,
-            Client::Logs(received) => poll::logs::poll(received, kind, deadline).await,
-            Client::SafetyNets(cluster) => {
+            ProbeClient::Talos(client) => poll::talos::poll(client, kind, bypass_cache, deadline).await,
+            ProbeClient::Etcd(client) => poll::etcd::poll(client, kind, deadline).await,
+            ProbeClient::Apiserver(client) => poll::apiserver::poll(client, kind, deadlines).await,
+            ProbeClient::Vip(client) => poll::vip::poll(client, kind, deadlines).await,
+            ProbeClient::Metrics(client) => poll::etcd_metrics::poll(client, kind, deadline).await,
+            ProbeClient::Credentials(credentials) => poll::credentials::poll(credentials, kind, deadline).await,
+            ProbeClient::Snapshots(snapshots) => poll::snapshots::poll(snapshots, kind, deadline).await,
+            ProbeClient::Logs(received) => poll::logs::poll(received, kind, deadline).await,
+            ProbeClient::SubsystemHealth(cluster) => {
                 ProbeOutcome::Healthy(ProbeData::SafetyNets(subsystem_health::failures_for(cluster)))
             }
-            Client::Canary(address) => poll::canary::poll(address, kind, deadline).await,
-            Client::Certificates(servers) => poll::certificates::poll(servers, kind, deadline).await,
-            Client::Hypervisor(machine) => hypervisor::poll(machine.as_ref(), kind, closely, deadline).await,
-            Client::Workers(workers) => workers.poll(deadline).await,
-            Client::ClusterApi(client, node, address) => {
-                let marks = client.marks((node, *address), closely, deadline).await;
+            ProbeClient::NetworkCheck(address) => poll::network_check::poll(address, kind, deadline).await,
+            ProbeClient::Certificates(servers) => poll::certificates::poll(servers, kind, deadline).await,
+            ProbeClient::Hypervisor(machine) => hypervisor::poll(machine.as_ref(), kind, bypass_cache, deadline).await,
+            ProbeClient::Workers(workers) => workers.poll(deadline).await,
+            ProbeClient::ClusterApi(client, node, address) => {
+                let marks = client.machine_status((node, *address), bypass_cache, deadline).await;
                 marks.map(ProbeData::ClusterApi).map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
             }
-            Client::Workloads(client) => client
+            ProbeClient::Workloads(client) => client
                 .new_workloads(deadline)
                 .await
                 .map(ProbeData::EtcdWorkloads)
                 .map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy),
-            Client::Port(address) => poll::port::poll(address, kind, deadline).await,
+            ProbeClient::Port(address) => poll::port::poll(address, kind, deadline).await,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The observer and its rounds, against servers on loopback.
+//! Tests the observer and its scheduler against servers on loopback.
 
 use std::time::Instant;
 
@@ -8,20 +8,20 @@ use defib_engine::observation::ProbeData;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::client::kubernetes::tests::{World, listen};
+use crate::client::kubernetes::tests::{TlsFixture, listen};
 
-const LONG: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn cluster(world: &World, apiserver: u16) -> ClusterConfig {
+pub(super) fn cluster_config(fixture: &TlsFixture, apiserver: u16) -> ClusterConfig {
     ClusterConfig {
         name: "home".to_owned(),
         vip: Some(SocketAddr::from(([127, 0, 0, 1], apiserver)).into()),
         nodes: vec![NodeConfig { name: "cp1".to_owned(), address: [127, 0, 0, 1].into(), vm_id: None }],
         ports: NodePorts { apiserver, etcd: apiserver, talos: apiserver },
-        kubernetes: Some(world.credential().into()),
-        etcd: Some(world.credential()),
+        kubernetes: Some(fixture.credential().into()),
+        etcd: Some(fixture.credential()),
         etcd_metrics: Some(EtcdMetricsConfig { tls: true, port: apiserver }),
-        talos: Some(TalosFile { talosconfig: world.folder.path().join("talosconfig"), context: None }),
+        talos: Some(TalosFile { talosconfig: fixture.directory.path().join("talosconfig"), context: None }),
         hypervisor: None,
         allowed_playbooks: Vec::new(),
         allowed_unproven: Vec::new(),
@@ -36,22 +36,22 @@ pub(super) fn cluster(world: &World, apiserver: u16) -> ClusterConfig {
     }
 }
 
-fn node() -> ProbeTarget {
+fn cp1_target() -> ProbeTarget {
     ProbeTarget::Node("home".to_owned(), "cp1".to_owned())
 }
 
-fn names(observer: &Observer) -> Vec<String> {
+fn probe_names(observer: &ClusterObserver) -> Vec<String> {
     let name = |(target, path, kind): (ProbeTarget, ProbePath, ProbeKind)| format!("{target} {path:?} {}", kind.name());
-    observer.wishes().into_iter().map(name).collect()
+    observer.probe_requests().into_iter().map(name).collect()
 }
 
 #[test]
-fn wishes_for_all_that_the_configuration_allows() {
-    let world = World::new();
-    let canary = SocketAddr::from(([127, 0, 0, 1], 9));
-    let mut cluster = cluster(&world, 1);
-    let observer = Observer::new(std::slice::from_ref(&cluster), &[canary], Clock::start());
-    let all = [
+fn lists_all_configured_probes() {
+    let fixture = TlsFixture::new();
+    let check_address = SocketAddr::from(([127, 0, 0, 1], 9));
+    let mut cluster = cluster_config(&fixture, 1);
+    let observer = ClusterObserver::new(std::slice::from_ref(&cluster), &[check_address], Clock::start());
+    let all_probes = [
         "cp1 Talos talos.services",
         "cp1 Talos talos.containers",
         "cp1 Talos talos.kubelet-log",
@@ -76,14 +76,14 @@ fn wishes_for_all_that_the_configuration_allows() {
         "own Direct etcd.workloads",
         "canary 127.0.0.1:9 Outside canary",
     ];
-    assert_eq!(names(&observer), all);
+    assert_eq!(probe_names(&observer), all_probes);
     let clients = &observer.clients;
     assert!(clients.talos("home", "cp1").is_some() && clients.talos("home", "cp2").is_none());
 
     cluster.etcd = None;
     cluster.etcd_metrics = None;
     cluster.kubernetes = None;
-    let observer = Observer::new(std::slice::from_ref(&cluster), &[], Clock::start());
+    let observer = ClusterObserver::new(std::slice::from_ref(&cluster), &[], Clock::start());
     let through_talos = [
         "cp1 Talos talos.services",
         "cp1 Talos talos.containers",
@@ -101,10 +101,10 @@ fn wishes_for_all_that_the_configuration_allows() {
         "own Own credentials",
         "own Own safety-nets",
     ];
-    assert_eq!(names(&observer), through_talos);
+    assert_eq!(probe_names(&observer), through_talos);
 
     cluster.talos = None;
-    let observer = Observer::new(&[cluster], &[], Clock::start());
+    let observer = ClusterObserver::new(&[cluster], &[], Clock::start());
     let without_credentials = [
         "cp1 Direct etcd.status",
         "cp1 Direct apiserver",
@@ -112,23 +112,22 @@ fn wishes_for_all_that_the_configuration_allows() {
         "vip Vip vip",
         "own Own safety-nets",
     ];
-    assert_eq!(names(&observer), without_credentials);
+    assert_eq!(probe_names(&observer), without_credentials);
     assert!(observer.clients.talos("home", "cp1").is_none());
 }
 
-/// The list of what the engine expects and the list of what is asked have the same source. Neither may have an entry
-/// that the other lacks.
+/// The probes that the engine expects and the probes that the observer runs must be the same set.
 #[test]
-fn every_source_of_a_cluster_is_asked_of_all_its_targets() {
-    let world = World::new();
-    let all = cluster(&world, 1);
-    let without = |leave_out: fn(&mut ClusterConfig)| {
-        let mut cluster = all.clone();
-        leave_out(&mut cluster);
+fn probes_every_source_on_all_its_targets() {
+    let fixture = TlsFixture::new();
+    let full_config = cluster_config(&fixture, 1);
+    let without = |remove: fn(&mut ClusterConfig)| {
+        let mut cluster = full_config.clone();
+        remove(&mut cluster);
         cluster
     };
     let clusters = [
-        all.clone(),
+        full_config.clone(),
         without(|cluster| cluster.vip = None),
         without(|cluster| cluster.kubernetes = None),
         without(|cluster| cluster.talos = None),
@@ -136,35 +135,35 @@ fn every_source_of_a_cluster_is_asked_of_all_its_targets() {
     ];
     for cluster in clusters {
         let nodes = [cluster.nodes[0].name.clone()];
-        let wanted = cluster
+        let expected = cluster
             .enabled_probes()
             .chain(cluster.port_only_probes())
             .flat_map(|spec| spec.kind.targets(&cluster.name, &nodes).into_iter().map(|t| (t, spec.kind)));
-        let wanted: std::collections::BTreeSet<_> = wanted.collect();
-        let observer = Observer::new(std::slice::from_ref(&cluster), &[], Clock::start());
-        let asked = observer.wishes().into_iter().map(|(target, _, kind)| (target, kind)).collect();
-        assert_eq!(wanted, asked);
+        let expected: std::collections::BTreeSet<_> = expected.collect();
+        let observer = ClusterObserver::new(std::slice::from_ref(&cluster), &[], Clock::start());
+        let configured = observer.probe_requests().into_iter().map(|(target, _, kind)| (target, kind)).collect();
+        assert_eq!(expected, configured);
     }
 }
 
 #[tokio::test]
-async fn what_is_not_configured_or_cannot_be_read_is_unknown_by_our_own_side() {
-    let world = World::new();
-    let observer = Observer::new(&[cluster(&world, 1)], &[], Clock::start());
+async fn unconfigured_or_unreadable_probe_is_unknown_with_local_cause() {
+    let fixture = TlsFixture::new();
+    let observer = ClusterObserver::new(&[cluster_config(&fixture, 1)], &[], Clock::start());
     let elsewhere = ProbeTarget::Vip("elsewhere".to_owned());
-    for (target, kind) in [(elsewhere, ProbeKind::Vip), (node(), ProbeKind::TalosServices)] {
+    for (target, kind) in [(elsewhere, ProbeKind::Vip), (cp1_target(), ProbeKind::TalosServices)] {
         let observation = observer.probe(&target, kind).await;
         assert!(matches!(observation.outcome, ProbeOutcome::Unknown(UnknownCause::LocalError(_))), "{observation:?}");
     }
 }
 
 #[tokio::test]
-async fn two_callers_ask_one_after_the_other() {
-    let world = World::new();
-    // The server does not answer: each request lasts until its deadline.
+async fn serializes_concurrent_probes_of_one_target() {
+    let fixture = TlsFixture::new();
+    // The server never responds, so each request lasts until its deadline.
     let (_listener, address) = listen().await;
-    let observer = Observer::new(&[cluster(&world, address.port())], &[], Clock::start());
-    let target = node();
+    let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[], Clock::start());
+    let target = cp1_target();
     let kind = ProbeKind::EtcdStatus;
     let (first, second) = tokio::join!(observer.probe(&target, kind), observer.probe(&target, kind));
     assert_eq!(first.outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Handshake)));
@@ -173,94 +172,98 @@ async fn two_callers_ask_one_after_the_other() {
     assert!(first.finished_at.since(first.sent_at) < kind.deadline() * 10);
 }
 
-struct Running {
-    wishes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
-    seen: mpsc::Receiver<EngineEvent>,
+struct RunningObserver {
+    probe_requests: mpsc::Sender<(ProbeTarget, ProbeKind)>,
+    events: mpsc::Receiver<EngineEvent>,
     task: tokio::task::JoinHandle<()>,
 }
 
-fn start(observer: Observer) -> Running {
-    let (wishes, wished) = mpsc::channel(4);
-    let (out, seen) = mpsc::channel(1);
-    Running { wishes, seen, task: tokio::spawn(run::run(Arc::new(observer), wished, out)) }
+fn start_observer(observer: ClusterObserver) -> RunningObserver {
+    let (probe_requests, requests_rx) = mpsc::channel(4);
+    let (events_tx, events) = mpsc::channel(1);
+    RunningObserver {
+        probe_requests,
+        events,
+        task: tokio::spawn(scheduler::run(Arc::new(observer), requests_rx, events_tx)),
+    }
 }
 
-impl Running {
-    async fn next(&mut self, kind: ProbeKind) -> Observation {
+impl RunningObserver {
+    async fn next_observation(&mut self, kind: ProbeKind) -> Observation {
         let next = async {
             loop {
-                match self.seen.recv().await {
+                match self.events.recv().await {
                     Some(EngineEvent::Observed(observation)) if observation.kind == kind => return observation,
                     Some(_) => {}
                     None => panic!("the rounds ended"),
                 }
             }
         };
-        tokio::time::timeout(LONG, next).await.unwrap()
+        tokio::time::timeout(TEST_TIMEOUT, next).await.unwrap()
     }
 }
 
 #[tokio::test]
-async fn a_silent_target_delays_no_other_and_a_wish_is_asked_at_once() {
-    let world = World::new();
-    let (_silent, address) = listen().await;
-    let (_canary, canary) = listen().await;
-    let observer = Observer::new(&[cluster(&world, address.port())], &[canary], Clock::start());
-    let target = ProbeTarget::NetworkCheck(canary.to_string());
-    let mut running = start(observer);
-    // The probe comes on schedule, within a fifth of its 5 s. The unanswered ones have not ended by then.
-    let first = running.next(ProbeKind::Canary).await;
+async fn requested_probe_runs_immediately_despite_unresponsive_target() {
+    let fixture = TlsFixture::new();
+    let (_unresponsive, address) = listen().await;
+    let (_check_listener, check_address) = listen().await;
+    let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[check_address], Clock::start());
+    let target = ProbeTarget::NetworkCheck(check_address.to_string());
+    let mut running = start_observer(observer);
+    // The scheduled probe runs within a fifth of its 5 s interval, before the unresponsive ones time out.
+    let first = running.next_observation(ProbeKind::Canary).await;
     assert_eq!(first.outcome, ProbeOutcome::Healthy(ProbeData::Canary));
-    // The schedule alone gives at most one answer in every 4 s, so more answers prove that wishes are asked.
-    let (began, mut answers) = (Instant::now(), 0);
-    while answers < 3 + began.elapsed().as_secs() / 4 {
-        assert!(answers < 10, "the answers come only on schedule");
-        let wished = Instant::now();
-        running.wishes.send((target.clone(), ProbeKind::Canary)).await.unwrap();
-        running.next(ProbeKind::Canary).await;
-        defib_harness::nightly_time_limit(wished.elapsed(), Duration::from_secs(1));
-        answers += 1;
+    // The schedule alone yields at most one result every 4 s, so more results prove that requests are served.
+    let (started, mut results) = (Instant::now(), 0);
+    while results < 3 + started.elapsed().as_secs() / 4 {
+        assert!(results < 10, "the answers come only on schedule");
+        let requested_at = Instant::now();
+        running.probe_requests.send((target.clone(), ProbeKind::Canary)).await.unwrap();
+        running.next_observation(ProbeKind::Canary).await;
+        defib_harness::nightly_time_limit(requested_at.elapsed(), Duration::from_secs(1));
+        results += 1;
     }
 }
 
 #[tokio::test]
-async fn a_wish_for_what_is_under_way_is_asked_right_after() {
-    let world = World::new();
-    let (_silent, address) = listen().await;
-    let observer = Observer::new(&[cluster(&world, address.port())], &[], Clock::start());
+async fn request_for_in_flight_probe_runs_right_after_it() {
+    let fixture = TlsFixture::new();
+    let (_unresponsive, address) = listen().await;
+    let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[], Clock::start());
     let clock = observer.clock();
-    let mut running = start(observer);
-    // It lasts 3 s, and is scheduled once a minute. So the schedule alone gives no second answer while the test waits.
+    let mut running = start_observer(observer);
+    // This probe takes 3 s and is scheduled once a minute, so the schedule cannot yield the second result.
     let kind = ProbeKind::ApiserverVersion;
-    running.wishes.send((node(), kind)).await.unwrap();
+    running.probe_requests.send((cp1_target(), kind)).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
-    let wished = clock.tick();
-    running.wishes.send((node(), kind)).await.unwrap();
-    let first = running.next(kind).await;
-    let second = running.next(kind).await;
-    assert!(first.sent_at < wished && second.sent_at >= wished, "{first:?} {second:?}");
+    let requested_at = clock.tick();
+    running.probe_requests.send((cp1_target(), kind)).await.unwrap();
+    let first = running.next_observation(kind).await;
+    let second = running.next_observation(kind).await;
+    assert!(first.sent_at < requested_at && second.sent_at >= requested_at, "{first:?} {second:?}");
     defib_harness::nightly_time_limit(second.sent_at.since(first.finished_at), Duration::from_millis(500));
 }
 
 #[tokio::test]
-async fn the_log_is_asked_on_a_wish_alone_while_no_container_is_known_to_be_dead() {
-    let world = World::new();
-    let (_silent, address) = listen().await;
-    let observer = Observer::new(&[cluster(&world, address.port())], &[], Clock::start());
-    let mut running = start(observer);
+async fn kubelet_log_is_probed_only_on_request_until_container_exits() {
+    let fixture = TlsFixture::new();
+    let (_unresponsive, address) = listen().await;
+    let observer = ClusterObserver::new(&[cluster_config(&fixture, address.port())], &[], Clock::start());
+    let mut running = start_observer(observer);
     let kind = ProbeKind::TalosKubeletLog;
-    let none = tokio::time::timeout(Duration::from_millis(1_500), running.next(kind)).await;
-    assert!(none.is_err(), "{none:?}");
-    running.wishes.send((node(), kind)).await.unwrap();
-    running.next(kind).await;
+    let result = tokio::time::timeout(Duration::from_millis(1_500), running.next_observation(kind)).await;
+    assert!(result.is_err(), "{result:?}");
+    running.probe_requests.send((cp1_target(), kind)).await.unwrap();
+    running.next_observation(kind).await;
 }
 
 #[tokio::test]
-async fn the_rounds_end_with_their_listener() {
-    let running = start(Observer::new(&[], &[], Clock::start()));
-    drop(running.seen);
-    tokio::time::timeout(LONG, running.task).await.unwrap().unwrap();
-    let running = start(Observer::new(&[], &[], Clock::start()));
-    drop(running.wishes);
-    tokio::time::timeout(LONG, running.task).await.unwrap().unwrap();
+async fn scheduler_stops_when_a_channel_closes() {
+    let running = start_observer(ClusterObserver::new(&[], &[], Clock::start()));
+    drop(running.events);
+    tokio::time::timeout(TEST_TIMEOUT, running.task).await.unwrap().unwrap();
+    let running = start_observer(ClusterObserver::new(&[], &[], Clock::start()));
+    drop(running.probe_requests);
+    tokio::time::timeout(TEST_TIMEOUT, running.task).await.unwrap().unwrap();
 }

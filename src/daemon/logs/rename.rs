@@ -7,19 +7,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::journal::successors::SuccessorsBody;
-use crate::logs::Folder;
+use crate::logs::LogDirectory;
 
 /// Moves the folders. A failure is logged, and deletes nothing.
-pub(in crate::daemon) fn move_folders(folder: &Folder, heirs: &SuccessorsBody) {
+pub(in crate::daemon) fn move_folders(folder: &LogDirectory, heirs: &SuccessorsBody) {
     let cluster_folder = |parent: &str, cluster: &str| {
-        let node = folder.node(cluster, "node");
+        let node = folder.node_log(cluster, "node");
         Some(folder.as_ref().join(parent).join(node.as_ref().parent()?.file_name()?))
     };
     let clusters = ["nodes", "incidents"].into_iter().flat_map(|parent| {
         let paths = move |(from, to): (&String, &String)| cluster_folder(parent, from).zip(cluster_folder(parent, to));
         heirs.renamed.iter().filter_map(paths)
     });
-    let node_folder = |cluster, node| folder.node(cluster, node).as_ref().to_owned();
+    let node_folder = |cluster, node| folder.node_log(cluster, node).as_ref().to_owned();
     let nodes = heirs.renamed_nodes().map(|(cluster, from, to)| (node_folder(cluster, from), node_folder(cluster, to)));
     if let Err(error) = move_all(clusters).and_then(|()| move_all(nodes)) {
         tracing::error!(%error, folder = %folder.as_ref().display(), "cannot move received logs to their new name");
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn logs_follow_swapped_clusters_and_a_renamed_node() {
         let journal = tempfile::tempdir().unwrap();
-        let folder = Folder::beside(journal.path());
+        let folder = LogDirectory::in_journal_dir(journal.path());
         let path = |below: &str| folder.as_ref().join(below).join("kernel.0.jsonl");
         let moves =
             [("nodes/a/x", "nodes/b/z"), ("nodes/b/y", "nodes/a/y"), ("incidents/a/I-1/x", "incidents/b/I-1/x")];

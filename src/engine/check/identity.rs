@@ -11,7 +11,7 @@
 //!
 //! A frozen or CPU-starved machine cannot identify itself. defib then acts through the hypervisor, which addresses the
 //! machine by VM ID. A missing response therefore does not block, unless that ID comes only from the configuration.
-//! This guard does not check that the action itself reaches the same machine: `client::talos` checks that on the
+//! This guard does not check that the action itself reaches the same machine: `client::talos_client` checks that on the
 //! connection that carries the request.
 
 use std::time::Duration;

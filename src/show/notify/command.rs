@@ -9,7 +9,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use defib_clusters::client::detail;
+use defib_clusters::client::sanitize_detail;
 use defib_config::{CommandInputFormat, ReceiverConfig};
 use defib_journal::NoticeBody;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -106,7 +106,7 @@ async fn run(mut command: Command, input: &str, within: Duration) -> Result<Stri
         }
     };
     let status = status.map_err(|_| SendError::Killed)?.map_err(unstarted)?;
-    let said = detail(&String::from_utf8_lossy(&[complained, said].join(&b' ')));
+    let said = sanitize_detail(&String::from_utf8_lossy(&[complained, said].join(&b' ')));
     if status.success() { Ok(said) } else { Err(SendError::Exited { how: how(status), said }) }
 }
 

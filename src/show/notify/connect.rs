@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use defib_base::sanitize::format_error_chain;
-use defib_clusters::client::Trouble;
-use defib_clusters::client::failure::trouble_of_io;
-use defib_clusters::client::named::addresses;
+use defib_clusters::client::ProbeError;
+use defib_clusters::client::dns::resolve_host;
+use defib_clusters::client::failure::probe_error_from_io;
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use hyper::Uri;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
@@ -82,7 +82,7 @@ pub(super) fn host_of(uri: &Uri) -> &str {
 
 /// Connects to `target`, whose port is `port`.
 pub(super) async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) -> Result<TcpStream, SendError> {
-    let lookup = addresses(host_of(target), port);
+    let lookup = resolve_host(host_of(target), port);
     let found = match proxy {
         None => lookup.await.map_err(|_| SendError::NoName)?,
         Some(proxy) => match tunnel(proxy, target).await {
@@ -99,7 +99,7 @@ pub(super) async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) 
 
 /// Asks the proxy for a connection with `CONNECT`. The proxy looks up the target's name.
 async fn tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendError> {
-    let found = addresses(host_of(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
+    let found = resolve_host(host_of(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
     let found = found.map_err(|_| SendError::Proxy("its name is not found".to_owned()))?;
     let mut stream = Some(dial(found).await.map_err(|trouble| SendError::Proxy(trouble.to_string()))?);
     let connector =
@@ -117,7 +117,7 @@ async fn tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendError>
 }
 
 /// Connects to the address that answers first.
-async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, Trouble> {
+async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, ProbeError> {
     let mut attempts = JoinSet::new();
     for (index, address) in (0..).zip(addresses) {
         attempts.spawn(async move {
@@ -126,7 +126,7 @@ async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, Trouble> {
         });
     }
     let first = async {
-        let mut last = Trouble::from(ProbeFailure::Unreachable);
+        let mut last = ProbeError::from(ProbeFailure::Unreachable);
         while let Some(Ok(attempt)) = attempts.join_next().await {
             match attempt {
                 Ok(stream) => {
@@ -134,7 +134,7 @@ async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, Trouble> {
                     let _ = stream.set_nodelay(true);
                     return Ok(stream);
                 }
-                Err(error) => last = trouble_of_io(&error, TimeoutStage::Connect),
+                Err(error) => last = probe_error_from_io(&error, TimeoutStage::Connect),
             }
         }
         Err(last)
@@ -148,7 +148,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
-    use crate::testing::Server;
+    use crate::testing::LoopbackServer;
 
     fn settings(https_proxy: &str, no_proxy: &str) -> ProxySettings {
         ProxySettings { https_proxy: https_proxy.to_owned(), no_proxy: no_proxy.to_owned() }
@@ -180,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_refusal_of_the_proxy_is_named_and_a_name_of_the_loopback_is_still_reached() {
-        let server = Server::tcp(|mut stream| async move {
+        let server = LoopbackServer::tcp(|mut stream| async move {
             let _ = stream.read(&mut [0; 4_096]).await;
             let _ = stream.write_all(b"HTTP/1.1 407 Who\r\n\r\n").await;
         });

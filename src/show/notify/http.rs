@@ -11,9 +11,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use defib_base::clock::Clock;
 use defib_base::pem;
-use defib_clusters::client::exchange::exchange;
-use defib_clusters::client::failure::trouble_of_io;
-use defib_clusters::client::tls::for_the_web;
+use defib_clusters::client::exchange::request_once;
+use defib_clusters::client::failure::probe_error_from_io;
+use defib_clusters::client::tls::web_client_config;
 use defib_engine::observation::TimeoutStage;
 use defib_engine::time::UnixMs;
 use http_body_util::{BodyExt, Full};
@@ -132,10 +132,10 @@ impl Address {
         // This fails if the token cannot be a header's value.
         let request = request.body(Full::new(Bytes::from(post.body))).map_err(|_| SendError::NoRequest)?;
         let stream = connect(&self.uri, self.port, self.proxy.as_ref()).await?;
-        let Some(tls) = &self.tls else { return exchange(stream, request, read).await };
+        let Some(tls) = &self.tls else { return request_once(stream, request, read).await };
         let name = ServerName::try_from(host_of(&self.uri).to_owned()).map_err(|_| SendError::NoAddress)?;
         let stream = TlsConnector::from(Arc::clone(tls)).connect(name, stream).await;
-        exchange(stream.map_err(|error| trouble_of_io(&error, TimeoutStage::Handshake))?, request, read).await
+        request_once(stream.map_err(|error| probe_error_from_io(&error, TimeoutStage::Handshake))?, request, read).await
     }
 }
 
@@ -245,10 +245,10 @@ fn rest(headers: &HeaderMap, said: &str) -> Option<Duration> {
 pub(super) fn trust(ca: Option<&Path>) -> Result<Arc<ClientConfig>, SendError> {
     let Some(file) = ca else {
         // A file that cannot be read leaves the CAs of the other files usable.
-        return for_the_web(rustls_native_certs::load_native_certs().certs).ok_or(SendError::NoSystemAuthority);
+        return web_client_config(rustls_native_certs::load_native_certs().certs).ok_or(SendError::NoSystemAuthority);
     };
     let bytes = defib_base::file::read_limited(file, AUTHORITIES_BYTES_MAX).map_err(|_| SendError::NoAuthority)?;
     let blocks = pem::parse_blocks(&bytes).map_err(|_| SendError::NoAuthority)?;
     let authorities = blocks.into_iter().map(|block| CertificateDer::from(block.content));
-    for_the_web(authorities.collect()).ok_or(SendError::NoAuthority)
+    web_client_config(authorities.collect()).ok_or(SendError::NoAuthority)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use defib_base::secret::{self, SecretKind};
-use defib_clusters::client::{Trouble, detail};
+use defib_clusters::client::{ProbeError, sanitize_detail};
 use defib_config::{CREDENTIALS_DIR_VAR, ReceiverConfig, ReceiverKind};
 use defib_engine::time::UnixMs;
 use defib_journal::NoticeBody;
@@ -74,7 +74,7 @@ pub enum SendError {
     NoName,
     /// The connection failed, or the server does not speak HTTP.
     #[error("the connection failed: {0}")]
-    Trouble(#[from] Trouble),
+    Trouble(#[from] ProbeError),
     /// The answer came too late.
     #[error("no answer within {} s", http::WITHIN.as_secs())]
     Late,
@@ -273,7 +273,7 @@ impl Files {
         let parts = login.iter().flat_map(|login| [login.encoded.as_str(), &login.password]).chain(parts);
         let secrets = parts.chain(self.secret.as_deref()).chain(self.token.as_deref());
         let secrets = secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN);
-        detail(&secrets.fold(said.to_owned(), |said, secret| said.replace(secret, "…")))
+        sanitize_detail(&secrets.fold(said.to_owned(), |said, secret| said.replace(secret, "…")))
     }
 }
 

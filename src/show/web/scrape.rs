@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use defib_base::listener::bind_with_retry;
 use defib_base::sanitize::format_error_chain;
 use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
-use defib_clusters::keys::{self, Keys};
+use defib_clusters::metrics_auth::{self, MetricsAuth};
 use defib_config::MetricsListenerConfig;
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
@@ -52,7 +52,7 @@ pub async fn serve_metrics(listen: MetricsListenerConfig, programs: Arc<Programs
 
 impl Scrape {
     async fn connection(self: Arc<Scrape>, stream: TcpStream) {
-        let Some(Keys { tls, token }) = self.keys().await else { return };
+        let Some(MetricsAuth { tls, token }) = self.keys().await else { return };
         let answer =
             move |request: Request<Incoming>| std::future::ready(answer(&self.programs, token.as_deref(), &request));
         let stream = Stall::new(stream);
@@ -65,9 +65,9 @@ impl Scrape {
     }
 
     /// The current content of the files; none if a file cannot be used, which is logged.
-    async fn keys(&self) -> Option<Keys> {
+    async fn keys(&self) -> Option<MetricsAuth> {
         let listen = self.listen.clone();
-        let read = timeout(HEADER_WITHIN, self.workers.run(move || keys::read(&listen))).await;
+        let read = timeout(HEADER_WITHIN, self.workers.run(move || metrics_auth::load_metrics_auth(&listen))).await;
         let wrong = match read {
             Ok(Some(Ok(keys))) => {
                 *self.said.lock().unwrap_or_else(PoisonError::into_inner) = None;

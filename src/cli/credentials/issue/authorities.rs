@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::client::tls::Part;
+use crate::client::tls::PemSource;
 use crate::yaml::{self, YamlError, YamlErrors, YamlNode, YamlReader, YamlValue};
 
 /// The greatest size of the file. A machine configuration may contain manifests.
@@ -10,8 +10,8 @@ const BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Certificate and key of each CA; none: it signs nothing.
 pub(super) struct Authorities {
-    pub(super) kubernetes: Option<(Part, Part)>,
-    pub(super) etcd: Option<(Part, Part)>,
+    pub(super) kubernetes: Option<(PemSource, PemSource)>,
+    pub(super) etcd: Option<(PemSource, PemSource)>,
 }
 
 /// Where a CA may be: the document's `kind` if it has one, the path in it, and the key of the certificate.
@@ -33,7 +33,7 @@ pub(super) fn read(file: &Path) -> Result<Authorities, YamlErrors> {
 }
 
 /// The CA of the first document that has it.
-fn find(file: &Path, documents: &[String], of: &str, spots: &[Spot]) -> Result<(Part, Part), YamlErrors> {
+fn find(file: &Path, documents: &[String], of: &str, spots: &[Spot]) -> Result<(PemSource, PemSource), YamlErrors> {
     let mut broken = None;
     for text in documents {
         let walk = YamlReader::new(file, text);
@@ -79,10 +79,10 @@ fn at<'n>(root: &'n YamlNode, path: &[&str]) -> Option<&'n YamlNode> {
 }
 
 /// Certificate and key, each a PEM text, plain or in base64.
-fn pair(walk: &YamlReader<'_>, node: &YamlNode, (_, path, certificate): &Spot) -> Option<(Part, Part)> {
+fn pair(walk: &YamlReader<'_>, node: &YamlNode, (_, path, certificate): &Spot) -> Option<(PemSource, PemSource)> {
     let part = |key: &str| match at(node, &[key]).map(|node| &node.value) {
         Some(YamlValue::Scalar(text)) if !text.is_empty() => {
-            Some(Part::Text(format!("{}.{key}", path.join(".")).into(), text.clone().into_bytes()))
+            Some(PemSource::Inline(format!("{}.{key}", path.join(".")).into(), text.clone().into_bytes()))
         }
         _ => None,
     };

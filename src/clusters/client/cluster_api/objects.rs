@@ -1,4 +1,4 @@
-//! What a Cluster and its Machines say about a node, in v1beta1 and v1beta2 alike.
+//! Derives a node's status from a Cluster and its Machines, for both v1beta1 and v1beta2.
 //!
 //! The names are those of `api/core/v1beta1` and `api/core/v1beta2` in sigs.k8s.io/cluster-api 1.13. v1beta1 has the
 //! conditions of v1beta2 under `status.v1beta2`, from Cluster API 1.9 on.
@@ -11,31 +11,31 @@ use defib_engine::observation::{ClusterApiState, MachineReplacement};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-// Cluster API asks only whether these annotations exist.
-const PAUSED: &str = "cluster.x-k8s.io/paused";
-const DELETE: &str = "cluster.x-k8s.io/delete-machine";
-const REMEDIATE: &str = "cluster.x-k8s.io/remediate-machine";
+// Cluster API only checks whether these annotations exist.
+const PAUSED_ANNOTATION: &str = "cluster.x-k8s.io/paused";
+const DELETE_ANNOTATION: &str = "cluster.x-k8s.io/delete-machine";
+const REMEDIATE_ANNOTATION: &str = "cluster.x-k8s.io/remediate-machine";
 
 /// A MachineHealthCheck sets one of these conditions to false when it requests a remediation.
-const REMEDIATED: [&str; 2] = ["OwnerRemediated", "ExternallyRemediated"];
+const REMEDIATION_CONDITIONS: [&str; 2] = ["OwnerRemediated", "ExternallyRemediated"];
 /// A request that no deletion follows within this time is ignored. Talos's provider neither acts on it nor clears it.
-const REMEDIATION_WITHIN: Duration = Duration::from_secs(15 * 60);
+const REMEDIATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Cluster {
-    metadata: Metadata,
+pub(super) struct CapiCluster {
+    metadata: CapiMetadata,
     #[serde(default)]
-    spec: Spec,
+    spec: CapiClusterSpec,
 }
 
 #[derive(Debug, Default, Deserialize)]
-struct Spec {
+struct CapiClusterSpec {
     paused: Option<bool>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Metadata {
+struct CapiMetadata {
     name: String,
     #[serde(default)]
     annotations: BTreeMap<String, IgnoredAny>,
@@ -43,86 +43,86 @@ struct Metadata {
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Machines {
-    items: Vec<Machine>,
+pub(super) struct CapiMachineList {
+    items: Vec<CapiMachine>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Machine {
-    metadata: Metadata,
+struct CapiMachine {
+    metadata: CapiMetadata,
     #[serde(default)]
-    status: Status,
+    status: CapiMachineStatus,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Status {
-    node_ref: Option<NodeRef>,
-    addresses: Vec<Address>,
-    conditions: Vec<Condition>,
-    v1beta2: Newer,
+struct CapiMachineStatus {
+    node_ref: Option<CapiNodeRef>,
+    addresses: Vec<CapiMachineAddress>,
+    conditions: Vec<CapiCondition>,
+    v1beta2: CapiV1Beta2Status,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Newer {
-    conditions: Vec<Condition>,
+struct CapiV1Beta2Status {
+    conditions: Vec<CapiCondition>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct NodeRef {
+struct CapiNodeRef {
     name: String,
 }
 
 #[derive(Debug, Deserialize)]
-struct Address {
+struct CapiMachineAddress {
     address: String,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Condition {
+struct CapiCondition {
     r#type: String,
     status: String,
     reason: Option<String>,
     last_transition_time: Option<String>,
 }
 
-impl Condition {
-    /// Whether it changed within [`REMEDIATION_WITHIN`]. A time that is missing or in the future counts as recent.
+impl CapiCondition {
+    /// Whether it changed within [`REMEDIATION_TIMEOUT`]. A time that is missing or in the future counts as recent.
     fn is_recent(&self, now: SystemTime) -> bool {
         let changed = self.last_transition_time.as_deref().and_then(|time| humantime::parse_rfc3339(time).ok());
-        changed.and_then(|changed| now.duration_since(changed).ok()).is_none_or(|age| age < REMEDIATION_WITHIN)
+        changed.and_then(|changed| now.duration_since(changed).ok()).is_none_or(|age| age < REMEDIATION_TIMEOUT)
     }
 }
 
-impl Machine {
-    fn is_called(&self, node: &str) -> bool {
-        self.status.node_ref.as_ref().is_some_and(|one| one.name == node) || self.metadata.name == node
+impl CapiMachine {
+    fn matches_name(&self, node: &str) -> bool {
+        self.status.node_ref.as_ref().is_some_and(|node_ref| node_ref.name == node) || self.metadata.name == node
     }
 
-    fn is_at(&self, address: IpAddr) -> bool {
-        self.status.addresses.iter().any(|one| one.address.parse() == Ok(address))
+    fn has_address(&self, address: IpAddr) -> bool {
+        self.status.addresses.iter().any(|entry| entry.address.parse() == Ok(address))
     }
 
-    fn has(&self, annotation: &str) -> bool {
+    fn has_annotation(&self, annotation: &str) -> bool {
         self.metadata.annotations.contains_key(annotation)
     }
 
     /// v1beta1 may have a condition in both of its lists.
-    fn conditions(&self, name: &str, status: &str) -> impl Iterator<Item = &Condition> {
-        let all = self.status.conditions.iter().chain(&self.status.v1beta2.conditions);
-        all.filter(move |condition| condition.r#type == name && condition.status == status)
+    fn conditions(&self, name: &str, status: &str) -> impl Iterator<Item = &CapiCondition> {
+        let both_lists = self.status.conditions.iter().chain(&self.status.v1beta2.conditions);
+        both_lists.filter(move |condition| condition.r#type == name && condition.status == status)
     }
 
-    fn says(&self, condition: &str, status: &str) -> bool {
+    fn has_condition(&self, condition: &str, status: &str) -> bool {
         self.conditions(condition, status).next().is_some()
     }
 
     /// Whether a remediation is expected. The health check does not withdraw its request when the Machine recovers, so
     /// the request counts only while the check fails. Its age begins again with each failure.
-    fn is_remediated(&self, now: SystemTime) -> bool {
+    fn is_being_remediated(&self, now: SystemTime) -> bool {
         let failed = || self.conditions("HealthCheckSucceeded", "False");
         let is_pending = |name: &str| {
             let requests = || self.conditions(name, "False");
@@ -130,38 +130,47 @@ impl Machine {
                 && requests().all(|request| request.reason.as_deref() != Some("CannotBeRemediated"))
                 && requests().chain(failed()).any(|condition| condition.is_recent(now))
         };
-        self.has(REMEDIATE) || failed().next().is_some() && REMEDIATED.into_iter().any(is_pending)
+        self.has_annotation(REMEDIATE_ANNOTATION)
+            || failed().next().is_some() && REMEDIATION_CONDITIONS.into_iter().any(is_pending)
     }
 
-    fn replaced(&self) -> Option<MachineReplacement> {
+    fn replacement_reason(&self) -> Option<MachineReplacement> {
         let reasons = [
             (self.metadata.deletion_timestamp.is_some(), MachineReplacement::Deleting),
-            (self.has(DELETE), MachineReplacement::Marked),
-            (self.says("Updating", "True"), MachineReplacement::Updating),
-            (self.says("UpToDate", "False"), MachineReplacement::Outdated),
+            (self.has_annotation(DELETE_ANNOTATION), MachineReplacement::Marked),
+            (self.has_condition("Updating", "True"), MachineReplacement::Updating),
+            (self.has_condition("UpToDate", "False"), MachineReplacement::Outdated),
         ];
-        reasons.into_iter().find_map(|(is, why)| is.then_some(why))
+        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
     }
 }
 
-/// The marks of the node with this name and address. Its Machine has its name, or else its address. An old Machine and
-/// its successor may share both: then the marks of both count.
-pub(super) fn marks(
-    cluster: &Cluster,
-    machines: &Machines,
+/// Returns the status of the node with this name and address. Its Machine is matched by name, or else by address. An
+/// old Machine and its successor may share both; then both count.
+pub(super) fn machine_status(
+    cluster: &CapiCluster,
+    machines: &CapiMachineList,
     (node, address): (&str, IpAddr),
     now: SystemTime,
 ) -> ClusterApiState {
-    let by_name = machines.items.iter().any(|one| one.is_called(node));
-    let own = || machines.items.iter().filter(|one| if by_name { one.is_called(node) } else { one.is_at(address) });
+    let by_name = machines.items.iter().any(|machine| machine.matches_name(node));
+    let matching = || {
+        machines
+            .items
+            .iter()
+            .filter(|machine| if by_name { machine.matches_name(node) } else { machine.has_address(address) })
+    };
     let paused = [
-        (cluster.spec.paused == Some(true) || cluster.metadata.annotations.contains_key(PAUSED), "the cluster"),
-        (own().any(|one| one.has(PAUSED)), "the machine"),
+        (
+            cluster.spec.paused == Some(true) || cluster.metadata.annotations.contains_key(PAUSED_ANNOTATION),
+            "the cluster",
+        ),
+        (matching().any(|machine| machine.has_annotation(PAUSED_ANNOTATION)), "the machine"),
     ];
     ClusterApiState {
-        paused: paused.into_iter().find_map(|(is, what)| is.then(|| what.to_owned())),
-        remediating: own().any(|machine| machine.is_remediated(now)),
-        replacement: own().find_map(Machine::replaced),
-        unlisted: own().next().is_none(),
+        paused: paused.into_iter().find_map(|(applies, scope)| applies.then(|| scope.to_owned())),
+        remediating: matching().any(|machine| machine.is_being_remediated(now)),
+        replacement: matching().find_map(CapiMachine::replacement_reason),
+        unlisted: matching().next().is_none(),
     }
 }

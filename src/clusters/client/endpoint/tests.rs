@@ -8,36 +8,36 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 
 use super::*;
-use crate::client::testing::{Authority, Server, serving};
-use crate::client::tls::Files;
-use crate::observe::patience::Deadlines;
+use crate::client::testing::{LoopbackServer, TestCa, tls_acceptor};
+use crate::client::tls::PemCredentialLoader;
+use crate::observe::adaptive_timeout::ProbeDeadlines;
 use crate::observe::poll;
 
-struct Fixture {
-    authority: Authority,
-    folder: TempDir,
+struct EndpointFixture {
+    ca: TestCa,
+    dir: TempDir,
     connections: Arc<AtomicUsize>,
 }
 
-impl Fixture {
-    fn new() -> Fixture {
-        Fixture { authority: Authority::new(), folder: tempfile::tempdir().unwrap(), connections: Arc::default() }
+impl EndpointFixture {
+    fn new() -> EndpointFixture {
+        EndpointFixture { ca: TestCa::new(), dir: tempfile::tempdir().unwrap(), connections: Arc::default() }
     }
 
-    /// A port at which `backends` API servers answer in turn. `cluster-info` names `published_port`. With `splits`,
-    /// each new connection breaks the earlier ones, as if two nodes claimed one address.
-    async fn serve(&self, backends: usize, published_port: u16, splits: bool) -> Server {
+    /// A port at which `backends` API servers answer in turn. `cluster-info` names `published_port`. With
+    /// `split_brain`, each new connection breaks the earlier ones, as if two nodes claimed one address.
+    async fn serve(&self, backends: usize, published_port: u16, split_brain: bool) -> LoopbackServer {
         let certificates =
-            (0..backends).map(|_| serving(&self.authority.issue_named(&["127.0.0.1", "localhost"], None)));
+            (0..backends).map(|_| tls_acceptor(&self.ca.issue_for_names(&["127.0.0.1", "localhost"], None)));
         let (acceptors, connections) = (Vec::from_iter(certificates), Arc::clone(&self.connections));
-        Server::tcp(move |stream| {
+        LoopbackServer::tcp(move |stream| {
             let number = connections.fetch_add(1, Ordering::SeqCst);
             let (acceptor, connections) = (acceptors[number % backends].clone(), Arc::clone(&connections));
             tokio::spawn(async move {
                 let mut stream = BufReader::new(acceptor.accept(stream).await.ok()?);
                 let mut request = String::new();
                 stream.read_line(&mut request).await.ok()?;
-                (!splits || connections.load(Ordering::SeqCst) == number + 1).then_some(())?;
+                (!split_brain || connections.load(Ordering::SeqCst) == number + 1).then_some(())?;
                 let kubeconfig = format!("clusters:\n- cluster:\n    server: https://127.0.0.1:{published_port}\n");
                 let body = serde_json::json!({ "data": { "kubeconfig": kubeconfig } }).to_string();
                 let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
@@ -58,57 +58,57 @@ impl Fixture {
     }
 
     fn endpoint(&self, cluster: &ClusterConfig) -> ControlPlaneEndpoint {
-        let credential = Kept::new(Files::new(&self.authority.credential(self.folder.path())));
+        let credential = CredentialCache::new(PemCredentialLoader::new(&self.ca.write_credential(self.dir.path())));
         ControlPlaneEndpoint::new(cluster, Some(Arc::new(credential))).unwrap()
     }
 }
 
 async fn probe(endpoint: &ControlPlaneEndpoint) -> (ProbeOutcome, ProbePath) {
-    let seen = poll::vip::poll(endpoint, ProbeKind::Vip, Deadlines::only(Duration::from_secs(20))).await;
-    (seen, endpoint.path())
+    let outcome = poll::vip::poll(endpoint, ProbeKind::Vip, ProbeDeadlines::uniform(Duration::from_secs(20))).await;
+    (outcome, endpoint.path())
 }
 
-fn is_ready(seen: &ProbeOutcome) -> bool {
-    matches!(seen, ProbeOutcome::Healthy(ProbeData::Vip(vip)) if vip.ready)
+fn is_ready(outcome: &ProbeOutcome) -> bool {
+    matches!(outcome, ProbeOutcome::Healthy(ProbeData::Vip(vip)) if vip.ready)
 }
 
 #[tokio::test]
 async fn round_robin_is_detected_at_the_first_probe_and_then_costs_one_connection_a_probe() {
-    let fixture = Fixture::new();
+    let fixture = EndpointFixture::new();
     let server = fixture.serve(3, 1, false).await;
     let port = server.address.port();
-    let endpoint = fixture.endpoint(&Fixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
+    let endpoint = fixture.endpoint(&EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
     for connections in [2, 3, 4] {
-        let (seen, path) = probe(&endpoint).await;
-        assert!(is_ready(&seen), "{seen:?}");
+        let (outcome, path) = probe(&endpoint).await;
+        assert!(is_ready(&outcome), "{outcome:?}");
         assert_eq!((path, fixture.connections.load(Ordering::SeqCst)), (ProbePath::LoadBalancer(port), connections));
     }
 }
 
 #[tokio::test]
 async fn a_floating_address_is_no_load_balancer_even_if_two_nodes_claim_it() {
-    for (backends, splits) in [(1, false), (2, true)] {
-        let fixture = Fixture::new();
-        let server = fixture.serve(backends, 1, splits).await;
+    for (backends, split_brain) in [(1, false), (2, true)] {
+        let fixture = EndpointFixture::new();
+        let server = fixture.serve(backends, 1, split_brain).await;
         let port = server.address.port();
-        let endpoint = fixture.endpoint(&Fixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
+        let endpoint = fixture.endpoint(&EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\""), port));
         for _ in 0..4 {
-            let (seen, path) = probe(&endpoint).await;
-            assert!(is_ready(&seen) && path == ProbePath::Vip, "{backends} backends: {seen:?}, {path:?}");
+            let (outcome, path) = probe(&endpoint).await;
+            assert!(is_ready(&outcome) && path == ProbePath::Vip, "{backends} backends: {outcome:?}, {path:?}");
         }
     }
 }
 
 #[tokio::test]
 async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detection() {
-    let (fixture, port) = (Fixture::new(), defib_harness::reserve_port());
+    let (fixture, port) = (EndpointFixture::new(), defib_harness::reserve_port());
     for (provider, apiserver_port, path) in [
         ("", 6_443, ProbePath::LoadBalancer(port)),
         ("", port, ProbePath::Vip),
         (", vip-provider: keepalived", 6_443, ProbePath::Vip),
         (", vip-provider: load-balancer", port, ProbePath::LoadBalancer(port)),
     ] {
-        let cluster = Fixture::cluster(&format!("vip: \"127.0.0.1:{port}\"{provider}"), apiserver_port);
+        let cluster = EndpointFixture::cluster(&format!("vip: \"127.0.0.1:{port}\"{provider}"), apiserver_port);
         assert_eq!(
             probe(&fixture.endpoint(&cluster)).await,
             (ProbeOutcome::Unhealthy(ProbeFailure::Refused), path),
@@ -119,9 +119,9 @@ async fn another_port_shows_a_load_balancer_and_the_provider_overrides_the_detec
 
 #[tokio::test]
 async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publishes() {
-    let (fixture, dead_port) = (Fixture::new(), defib_harness::reserve_port());
+    let (fixture, dead_port) = (EndpointFixture::new(), defib_harness::reserve_port());
     let apiserver = fixture.serve(1, dead_port, false).await;
-    let mut cluster = Fixture::cluster("arm: []", apiserver.address.port());
+    let mut cluster = EndpointFixture::cluster("arm: []", apiserver.address.port());
     cluster.nodes[0].address = apiserver.address.ip();
     cluster.vip = Some(VipConfig { has_default_port: true, ..apiserver.address.into() });
     let endpoint = fixture.endpoint(&cluster);
@@ -138,18 +138,18 @@ async fn without_a_configured_port_the_probe_goes_to_the_port_that_kubeadm_publi
 
 #[tokio::test]
 async fn a_dns_name_is_resolved_and_a_name_of_a_node_has_no_holder() {
-    let fixture = Fixture::new();
+    let fixture = EndpointFixture::new();
     let server = fixture.serve(1, 1, false).await;
     let port = server.address.port();
-    let mut cluster = Fixture::cluster(&format!("vip: \"localhost:{port}\""), port);
+    let mut cluster = EndpointFixture::cluster(&format!("vip: \"localhost:{port}\""), port);
     cluster.nodes[0].address = server.address.ip();
-    let (seen, path) = probe(&fixture.endpoint(&cluster)).await;
-    assert!(is_ready(&seen) && path == ProbePath::LoadBalancer(port), "{seen:?}, {path:?}");
+    let (outcome, path) = probe(&fixture.endpoint(&cluster)).await;
+    assert!(is_ready(&outcome) && path == ProbePath::LoadBalancer(port), "{outcome:?}, {path:?}");
 }
 
 #[tokio::test]
-async fn of_several_addresses_the_first_that_accepts_a_connection_is_used() {
-    let server = Server::tcp(async |_| {}).await;
+async fn uses_first_address_that_accepts_a_connection() {
+    let server = LoopbackServer::tcp(async |_| {}).await;
     let addresses = [defib_harness::reserve_address(), server.address];
     let stream = dial_first(&addresses, AwakeInstant::now() + Duration::from_secs(20)).await.unwrap();
     assert_eq!(stream.peer_addr().unwrap(), server.address);

@@ -1,4 +1,4 @@
-//! Objects as Kubernetes stores them in etcd: protobuf behind four bytes and an envelope.
+//! Objects as Kubernetes stores them in etcd: four magic bytes, then protobuf in an envelope.
 //!
 //! A message here names only the fields that its reader needs, by Kubernetes' own numbers
 //! (`k8s.io/apimachinery/pkg/runtime`, `k8s.io/api`). The decoder skips the others.
@@ -9,7 +9,7 @@ use prost::Message;
 const MAGIC: &[u8] = b"k8s\0";
 
 #[derive(Clone, PartialEq, Message)]
-struct Kept {
+struct StorageEnvelope {
     #[prost(bytes = "vec", tag = "2")]
     raw: Vec<u8>,
 }
@@ -19,14 +19,14 @@ pub(super) fn is_protobuf(value: &[u8]) -> bool {
     value.starts_with(MAGIC)
 }
 
-/// The object in a value from etcd. None if it is stored as JSON, or is something else.
-pub(super) fn read<T: Message + Default>(value: &[u8]) -> Option<T> {
-    let kept = Kept::decode(value.strip_prefix(MAGIC)?).ok()?;
-    T::decode(kept.raw.as_slice()).ok()
+/// Decodes the object in an etcd value. `None` if it is stored as JSON, or is something else.
+pub(super) fn decode<T: Message + Default>(value: &[u8]) -> Option<T> {
+    let envelope = StorageEnvelope::decode(value.strip_prefix(MAGIC)?).ok()?;
+    T::decode(envelope.raw.as_slice()).ok()
 }
 
-/// The object as Kubernetes would write it.
+/// Encodes the object as Kubernetes would.
 #[cfg(test)]
-pub(super) fn written(object: &impl Message) -> Vec<u8> {
-    [MAGIC, &Kept { raw: object.encode_to_vec() }.encode_to_vec()].concat()
+pub(super) fn encode(object: &impl Message) -> Vec<u8> {
+    [MAGIC, &StorageEnvelope { raw: object.encode_to_vec() }.encode_to_vec()].concat()
 }

@@ -9,26 +9,26 @@ use std::time::Duration;
 use defib_engine::observation::UnknownCause;
 use etcd_client::GetOptions;
 
-use super::{Member, Trouble, status_of};
+use super::{EtcdMemberClient, ProbeError, to_grpc_status};
 
-const NAMESPACES: &str = "/registry/namespaces/";
+const NAMESPACES_PREFIX: &str = "/registry/namespaces/";
 
 /// The error for an etcd without keys below the prefix.
-pub(super) fn missing() -> Trouble {
+pub(super) fn missing_registry_error() -> ProbeError {
     let text = "etcd has no keys below /registry: the cluster is new, or its API servers have another --etcd-prefix";
-    Trouble::Unknown(UnknownCause::Unreadable(text.to_owned()))
+    ProbeError::Unknown(UnknownCause::Unreadable(text.to_owned()))
 }
 
-impl Member {
-    /// Confirms that a read below the prefix is meaningful. `found`: that read returned a key.
-    pub(super) async fn confirm_registry(&self, found: bool, deadline: Duration) -> Result<(), Trouble> {
+impl EtcdMemberClient {
+    /// Confirms that a read under the prefix is meaningful. `found` is whether that read returned a key.
+    pub(super) async fn confirm_registry(&self, found: bool, timeout: Duration) -> Result<(), ProbeError> {
         if !found && !self.has_registry.load(Ordering::Relaxed) {
-            let namespaces = self.ask(deadline, |client| async move {
+            let namespaces = self.call(timeout, |client| async move {
                 let options = GetOptions::new().with_prefix().with_count_only().with_serializable();
-                Ok(client.kv_client().get(NAMESPACES, Some(options)).await.map_err(status_of)?.count())
+                Ok(client.kv_client().get(NAMESPACES_PREFIX, Some(options)).await.map_err(to_grpc_status)?.count())
             });
             if namespaces.await? == 0 {
-                return Err(missing());
+                return Err(missing_registry_error());
             }
         }
         self.has_registry.store(true, Ordering::Relaxed);

@@ -1,8 +1,7 @@
-//! A talosconfig, as `talosctl` writes it: the context, its credential, and its endpoints.
+//! Parses a talosconfig as `talosctl` writes it: the context, its credential and its endpoints.
 //!
-//! This module only reads the format. [`Credential`](crate::client::credential::Credential) keeps the result. Every
-//! problem is one sentence with its solution, because most of these files were written by a program and nobody has ever
-//! read them.
+//! [`ConfigFileCredential`](crate::client::credential::ConfigFileCredential) caches the result. Every error is one
+//! sentence that includes the fix, because most of these files are generated and their users have never read them.
 
 use std::path::Path;
 
@@ -10,114 +9,124 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use defib_base::yaml::{self, YamlNode, YamlReader, YamlValue};
 
-use crate::client::credential::{CredentialError, Given};
-use crate::client::tls::Files;
+use crate::client::credential::{ContextCredential, CredentialError};
+use crate::client::tls::PemCredentialLoader;
 
-/// The limit of a talosconfig's size.
-const BYTES_MAX: u64 = 1024 * 1024;
+/// Maximum size of a talosconfig.
+const TALOSCONFIG_BYTES_MAX: u64 = 1024 * 1024;
 
 /// At most this many contexts are listed in an error.
-const NAMES_MAX: usize = 8;
+const LISTED_CONTEXTS_MAX: usize = 8;
 
-/// How to get a file with a context.
-const EMPTY: &str =
+/// The error message for a talosconfig without contexts.
+const NO_CONTEXT_MESSAGE: &str =
     "it holds no context yet: name the talosconfig of your cluster, or fill this one (talosctl config merge FILE)";
 
-/// The content of a talosconfig about a cluster, without the credential.
+/// One context of a talosconfig, without its credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outline {
+pub struct TalosconfigSummary {
     /// The context's name.
     pub context: String,
-    /// The file has no other context.
-    pub only: bool,
+    /// Whether the file has no other context.
+    pub is_only_context: bool,
     /// The endpoints that talosctl uses: the control plane, as written in the file.
     pub endpoints: Vec<String>,
-    /// The machines that a command of talosctl is about. They may be workers.
+    /// The default target nodes of talosctl commands. They may be workers.
     pub nodes: Vec<String>,
 }
 
 /// Reads a talosconfig without its credential. `context` defaults to the file's current one.
 ///
 /// # Errors
-/// [`CredentialError::Content`]: every problem of the file with its place.
-pub fn outline(file: &Path, context: Option<&str>) -> Result<Outline, CredentialError> {
-    read(file, context, |walk, name, chosen, only| {
-        by_certificate(walk, name, chosen)?;
-        Some(Outline { context: name.to_owned(), only, endpoints: endpoints(chosen), nodes: texts(chosen, &["nodes"]) })
+/// [`CredentialError::Content`] with every problem in the file and its position.
+pub fn read_summary(file: &Path, context: Option<&str>) -> Result<TalosconfigSummary, CredentialError> {
+    read_context(file, context, |walk, name, context_node, is_only_context| {
+        require_certificate(walk, name, context_node)?;
+        Some(TalosconfigSummary {
+            context: name.to_owned(),
+            is_only_context,
+            endpoints: endpoints(context_node),
+            nodes: string_values(context_node, &["nodes"]),
+        })
     })
 }
 
-/// The credential of a context, and the endpoints that it names.
-pub(crate) fn credential(file: &Path, context: Option<&str>) -> Result<Given, CredentialError> {
-    read(file, context, |walk, name, chosen, _| {
-        by_certificate(walk, name, chosen)?;
-        let (ca, certificate, key) = (pem(walk, chosen, "ca"), pem(walk, chosen, "crt"), pem(walk, chosen, "key"));
-        Some((Files::from_pem(file, ca?, certificate?, key?), endpoints(chosen)))
+/// Loads the credential and the endpoints of a context.
+pub(crate) fn load_credential(file: &Path, context: Option<&str>) -> Result<ContextCredential, CredentialError> {
+    read_context(file, context, |walk, name, context_node, _| {
+        require_certificate(walk, name, context_node)?;
+        let (ca, certificate, key) = (
+            decode_pem(walk, context_node, "ca"),
+            decode_pem(walk, context_node, "crt"),
+            decode_pem(walk, context_node, "key"),
+        );
+        Some((PemCredentialLoader::from_pem(file, ca?, certificate?, key?), endpoints(context_node)))
     })
 }
 
-fn read<T>(
+fn read_context<T>(
     file: &Path,
     context: Option<&str>,
-    take: impl FnOnce(&YamlReader<'_>, &str, &YamlNode, bool) -> Option<T>,
+    extract: impl FnOnce(&YamlReader<'_>, &str, &YamlNode, bool) -> Option<T>,
 ) -> Result<T, CredentialError> {
-    let source = yaml::read_text(file, BYTES_MAX)?;
+    let source = yaml::read_text(file, TALOSCONFIG_BYTES_MAX)?;
     let walk = YamlReader::new(file, &source);
     if source.trim().is_empty() {
         // talosctl leaves an empty file when somebody runs it before there is a talosconfig.
-        walk.file_error(EMPTY.to_owned());
+        walk.file_error(NO_CONTEXT_MESSAGE.to_owned());
         return Ok(walk.finish(None)?);
     }
-    let taken = yaml::parse(&walk).and_then(|root| {
-        let (name, chosen, only) = chosen(&walk, &root, context)?;
-        take(&walk, name, chosen, only)
+    let extracted = yaml::parse(&walk).and_then(|root| {
+        let (name, context_node, is_only_context) = select_context(&walk, &root, context)?;
+        extract(&walk, name, context_node, is_only_context)
     });
-    Ok(walk.finish(taken)?)
+    Ok(walk.finish(extracted)?)
 }
 
-/// The wanted context with its name.
-fn chosen<'n>(
+/// Returns the requested context's name and node, and whether it is the only context.
+fn select_context<'n>(
     walk: &YamlReader<'_>,
     root: &'n YamlNode,
-    wanted: Option<&'n str>,
+    requested: Option<&'n str>,
 ) -> Option<(&'n str, &'n YamlNode, bool)> {
-    let contexts = match said(walk, root, "a talosconfig", "contexts")? {
+    let contexts = match optional_value(walk, root, "a talosconfig", "contexts")? {
         Some(contexts) => walk.entries(contexts, "contexts")?,
         None => &[],
     };
     if contexts.is_empty() {
-        walk.file_error(EMPTY.to_owned());
+        walk.file_error(NO_CONTEXT_MESSAGE.to_owned());
         return None;
     }
-    let current = said(walk, root, "a talosconfig", "context")?;
-    let wanted = match (wanted, current) {
+    let current = optional_value(walk, root, "a talosconfig", "context")?;
+    let requested = match (requested, current) {
         (Some(name), _) => Some(name),
         (None, Some(current)) => Some(walk.text(current, "the context")?),
         (None, None) => None,
     };
     let names: Vec<String> =
-        contexts.iter().map(|entry| entry.key.escape_debug().to_string()).take(NAMES_MAX).collect();
-    let way_out = format!(
+        contexts.iter().map(|entry| entry.key.escape_debug().to_string()).take(LISTED_CONTEXTS_MAX).collect();
+    let hint = format!(
         "it has {}: name one of them as context, or name none to use the current one (talosctl config context {})",
         names.join(", "),
         names[0]
     );
-    match wanted.map(|wanted| (wanted, contexts.iter().find(|entry| entry.key == wanted))) {
+    match requested.map(|requested| (requested, contexts.iter().find(|entry| entry.key == requested))) {
         Some((name, Some(entry))) => return Some((name, &entry.value, contexts.len() == 1)),
         Some((name, None)) => {
             let place = current.map_or(root.position, |current| current.position);
-            walk.error(place, format!("there is no context {} in it; {way_out}", yaml::quote_value(name)));
+            walk.error(place, format!("there is no context {} in it; {hint}", yaml::quote_value(name)));
         }
-        None => walk.error(root.position, format!("no context is the current one; {way_out}")),
+        None => walk.error(root.position, format!("no context is the current one; {hint}")),
     }
     None
 }
 
-/// Some contexts log in without a certificate, which defib cannot.
-fn by_certificate(walk: &YamlReader<'_>, name: &str, context: &YamlNode) -> Option<()> {
+/// Rejects contexts that authenticate without a client certificate, which defib does not support.
+fn require_certificate(walk: &YamlReader<'_>, name: &str, context: &YamlNode) -> Option<()> {
     let entries = walk.entries(context, "the context")?;
-    let has = |key: &str| entries.iter().any(|entry| entry.key == key && !matches!(entry.value.value, YamlValue::Null));
-    if has("auth") && !has("crt") {
+    let has_key =
+        |key: &str| entries.iter().any(|entry| entry.key == key && !matches!(entry.value.value, YamlValue::Null));
+    if has_key("auth") && !has_key("crt") {
         let text = format!(
             "the context {} has no certificate: it logs in through Omni, as a person; \
              `omnictl talosconfig --break-glass --cluster NAME --merge=false FILE` writes one that needs neither. \
@@ -130,46 +139,51 @@ fn by_certificate(walk: &YamlReader<'_>, name: &str, context: &YamlNode) -> Opti
     Some(())
 }
 
-/// The endpoints of a context. Wrong values among them are ignored, because the credential does not depend on them.
+/// Returns the endpoints of a context. Ignores invalid values, because the credential does not depend on them.
 fn endpoints(context: &YamlNode) -> Vec<String> {
     // `target` is the older key, from when there was only one endpoint.
-    texts(context, &["endpoints", "target"])
+    string_values(context, &["endpoints", "target"])
 }
 
-/// The texts under these keys, each alone or in a list.
-fn texts(context: &YamlNode, keys: &[&str]) -> Vec<String> {
+/// Returns the strings under these keys, each of which holds a scalar or a list.
+fn string_values(context: &YamlNode, keys: &[&str]) -> Vec<String> {
     let YamlValue::Map(entries) = &context.value else { return Vec::new() };
-    let texts = |key: &str| match entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value.value) {
+    let values_at = |key: &str| match entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value.value) {
         Some(YamlValue::List(items)) => items.iter().map(|item| &item.value).collect(),
         Some(value) => vec![value],
         None => Vec::new(),
     };
-    let all = keys.iter().flat_map(|key| texts(key));
+    let values = keys.iter().flat_map(|key| values_at(key));
     let text = |value: &YamlValue| match value {
         YamlValue::Scalar(text) if !text.trim().is_empty() => Some(text.trim().to_owned()),
         _ => None,
     };
-    all.filter_map(text).collect()
+    values.filter_map(text).collect()
 }
 
-/// A PEM text in base64.
-fn pem(walk: &YamlReader<'_>, context: &YamlNode, key: &str) -> Option<Vec<u8>> {
-    let Some(node) = said(walk, context, "the context", key)? else {
+/// Decodes the base64-encoded PEM text under `key`.
+fn decode_pem(walk: &YamlReader<'_>, context: &YamlNode, key: &str) -> Option<Vec<u8>> {
+    let Some(node) = optional_value(walk, context, "the context", key)? else {
         walk.error(context.position, format!("the context needs a {key:?}"));
         return None;
     };
-    let packed: String = walk.text(node, key)?.split_whitespace().collect();
-    let bytes = STANDARD.decode(packed).ok();
+    let encoded: String = walk.text(node, key)?.split_whitespace().collect();
+    let bytes = STANDARD.decode(encoded).ok();
     if bytes.is_none() {
         walk.error(node.position, format!("{key} is not base64"));
     }
     bytes
 }
 
-/// The value of a key. The inner None: the key is missing, null or `""`, which talosctl treats alike. Unknown keys are
-/// ignored, because the file is talosctl's.
-fn said<'n>(walk: &YamlReader<'_>, map: &'n YamlNode, what: &str, key: &str) -> Option<Option<&'n YamlNode>> {
-    walk.entries(map, what)?;
+/// Returns the value of `key`, or `Some(None)` if it is missing, null or `""`, which talosctl treats alike. Unknown
+/// keys are ignored, because talosctl owns the file format.
+fn optional_value<'n>(
+    walk: &YamlReader<'_>,
+    map: &'n YamlNode,
+    description: &str,
+    key: &str,
+) -> Option<Option<&'n YamlNode>> {
+    walk.entries(map, description)?;
     Some(map.get(key))
 }
 
@@ -178,118 +192,136 @@ mod tests {
     use defib_config::TalosCredential;
 
     use super::*;
-    use crate::client::credential::Credential;
-    use crate::client::kept::{Holds, Source as _};
-    use crate::client::testing::{Authority, LOOPBACK, written};
+    use crate::client::credential::ConfigFileCredential;
+    use crate::client::credential_cache::{CredentialMetadata, CredentialSource as _};
+    use crate::client::testing::{LOOPBACK, TestCa, write_file};
 
-    fn sound(authority: &Authority) -> String {
-        let (certificate, key) = authority.issue(LOOPBACK, 2100);
-        talosconfig(authority, &certificate, &key)
+    fn valid_talosconfig(ca: &TestCa) -> String {
+        let (certificate, key) = ca.issue(LOOPBACK, 2100);
+        talosconfig_yaml(ca, &certificate, &key)
     }
 
-    fn talosconfig(authority: &Authority, certificate: &str, key: &str) -> String {
-        let packed = |text: &str| STANDARD.encode(text);
+    fn talosconfig_yaml(ca: &TestCa, certificate: &str, key: &str) -> String {
+        let encode = |text: &str| STANDARD.encode(text);
         format!(
             "context: lab\ncontexts:\n  lab:\n    endpoints: [192.0.2.1]\n    later: [1]\n    ca: {}\n    crt: {}\n    key: {}\n",
-            packed(&authority.pem),
-            packed(certificate),
-            packed(key)
+            encode(&ca.pem),
+            encode(certificate),
+            encode(key)
         )
     }
 
-    fn asked(text: &str, context: Option<&str>) -> Result<(), String> {
-        let folder = tempfile::tempdir().unwrap();
-        let talosconfig = written(folder.path(), "talosconfig", text);
-        let credential = Credential::new(&TalosCredential { talosconfig, context: context.map(ToOwned::to_owned) });
+    fn try_load(text: &str, context: Option<&str>) -> Result<(), String> {
+        let directory = tempfile::tempdir().unwrap();
+        let talosconfig = write_file(directory.path(), "talosconfig", text);
+        let credential =
+            ConfigFileCredential::new(&TalosCredential { talosconfig, context: context.map(ToOwned::to_owned) });
         credential.client_config().map(drop).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn the_credential_of_a_context_is_taken() {
-        let text = sound(&Authority::new());
-        assert_eq!(asked(&text, None), Ok(()));
-        assert_eq!(asked(&text, Some("lab")), Ok(()));
-        let said = asked(&text, Some("lap")).unwrap_err();
-        assert!(said.contains("there is no context \"lap\" in it; it has lab: name one of them"), "{said}");
+    fn loads_credential_of_context() {
+        let text = valid_talosconfig(&TestCa::new());
+        assert_eq!(try_load(&text, None), Ok(()));
+        assert_eq!(try_load(&text, Some("lab")), Ok(()));
+        let error = try_load(&text, Some("lap")).unwrap_err();
+        assert!(error.contains("there is no context \"lap\" in it; it has lab: name one of them"), "{error}");
     }
 
     /// Talos's own tools write Ed25519 keys like this: PKCS#8 under a label of their own.
     #[test]
-    fn the_key_is_read_as_talos_writes_it() {
-        let authority = Authority::new();
-        let (certificate, key) = authority.issue_for(LOOPBACK, 2100, &rcgen::PKCS_ED25519);
+    fn reads_talos_ed25519_key_label() {
+        let ca = TestCa::new();
+        let (certificate, key) = ca.issue_with_algorithm(LOOPBACK, 2100, &rcgen::PKCS_ED25519);
         let key = key.replace("PRIVATE KEY", "ED25519 PRIVATE KEY");
-        let text = talosconfig(&authority, &certificate, &key);
-        assert_eq!(asked(&text, None), Ok(()));
+        let text = talosconfig_yaml(&ca, &certificate, &key);
+        assert_eq!(try_load(&text, None), Ok(()));
     }
 
     #[test]
-    fn whom_the_file_names_is_told_once_it_was_read() {
-        let folder = tempfile::tempdir().unwrap();
-        let talosconfig = written(folder.path(), "talosconfig", &sound(&Authority::new()));
-        let credential = Credential::new(&TalosCredential { talosconfig, context: None });
-        assert_eq!(credential.holds(), Holds::default());
+    fn metadata_is_available_after_first_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let talosconfig = write_file(directory.path(), "talosconfig", &valid_talosconfig(&TestCa::new()));
+        let credential = ConfigFileCredential::new(&TalosCredential { talosconfig, context: None });
+        assert_eq!(credential.metadata(), CredentialMetadata::default());
         credential.client_config().unwrap();
-        assert_eq!(credential.holds().endpoints, ["192.0.2.1"]);
-        assert!(credential.holds().not_after.is_some());
+        assert_eq!(credential.metadata().endpoints, ["192.0.2.1"]);
+        assert!(credential.metadata().not_after.is_some());
     }
 
     #[test]
-    fn mistakes_are_named_with_their_place_and_without_the_key() {
-        let text = sound(&Authority::new());
-        let said = asked(&text.replace("    key: ", "    key: \u{1}!"), None).unwrap_err();
-        assert!(said.contains("talosconfig"), "{said}");
-        let said = asked(&text.replace("    key: ", "    key: '!!'\n    old: "), None).unwrap_err();
-        assert!(said.contains("talosconfig:8:10: key is not base64") && !said.contains("LS0t"), "{said}");
-        let said = asked(&text.replace("    crt: ", "    certificate: "), None).unwrap_err();
-        assert!(said.contains("needs a \"crt\"") && !said.contains("LS0t"), "{said}");
-        assert!(asked("", None).is_err() && asked("context: [", None).is_err() && asked("contexts: 1", None).is_err());
+    fn errors_give_position_and_omit_key() {
+        let text = valid_talosconfig(&TestCa::new());
+        let error = try_load(&text.replace("    key: ", "    key: \u{1}!"), None).unwrap_err();
+        assert!(error.contains("talosconfig"), "{error}");
+        let error = try_load(&text.replace("    key: ", "    key: '!!'\n    old: "), None).unwrap_err();
+        assert!(error.contains("talosconfig:8:10: key is not base64") && !error.contains("LS0t"), "{error}");
+        let error = try_load(&text.replace("    crt: ", "    certificate: "), None).unwrap_err();
+        assert!(error.contains("needs a \"crt\"") && !error.contains("LS0t"), "{error}");
+        assert!(
+            try_load("", None).is_err()
+                && try_load("context: [", None).is_err()
+                && try_load("contexts: 1", None).is_err()
+        );
     }
 
     #[test]
-    fn a_missing_file_is_named() {
+    fn error_names_missing_file() {
         let talos = TalosCredential { talosconfig: "absent/talosconfig".into(), context: None };
-        let error = Credential::new(&talos).client_config().unwrap_err();
+        let error = ConfigFileCredential::new(&talos).client_config().unwrap_err();
         assert_eq!(error.to_string(), "cannot read absent/talosconfig");
     }
 
     /// Files as talosctl, omnictl and older versions of both write them.
     #[test]
-    fn what_was_never_filled_or_is_for_others_is_one_sentence_with_the_way_out() {
-        let held = "ca: eA==\n    crt: eA==\n    key: eA==\n";
+    fn empty_or_omni_config_gives_one_error_with_fix() {
+        let pem_fields = "ca: eA==\n    crt: eA==\n    key: eA==\n";
         let cases: [(&str, &str); 6] = [
             ("", "it holds no context yet: name the talosconfig"),
             ("context: \"\"\ncontexts: {}\n", "it holds no context yet: name the talosconfig"),
             ("context: \ncontexts:\n", "it holds no context yet: name the talosconfig"),
-            (&format!("context: old\ncontexts:\n  new:\n    {held}"), "there is no context \"old\" in it; it has new"),
-            (&format!("context: \"\"\ncontexts:\n  new:\n    {held}"), "no context is the current one; it has new"),
+            (
+                &format!("context: old\ncontexts:\n  new:\n    {pem_fields}"),
+                "there is no context \"old\" in it; it has new",
+            ),
+            (
+                &format!("context: \"\"\ncontexts:\n  new:\n    {pem_fields}"),
+                "no context is the current one; it has new",
+            ),
             (
                 "context: a\ncontexts:\n  a:\n    endpoints: [https://team.omni.example.org]\n    auth:\n      siderov1:\n        identity: kim@example.org\n    cluster: prod\n",
                 "logs in through Omni, as a person; `omnictl talosconfig --break-glass",
             ),
         ];
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (text, sentence) in cases {
-            let file = written(folder.path(), "talosconfig", text);
-            let (one, other) = (outline(&file, None).unwrap_err().to_string(), asked(text, None).unwrap_err());
-            assert!(one.contains(sentence) && other.contains(sentence), "{text:?}: {one} | {other}");
-            assert!(!one.contains("; ") || one.matches("talosconfig:").count() == 1, "one sentence: {one}");
+            let file = write_file(directory.path(), "talosconfig", text);
+            let (summary_error, load_error) =
+                (read_summary(&file, None).unwrap_err().to_string(), try_load(text, None).unwrap_err());
+            assert!(
+                summary_error.contains(sentence) && load_error.contains(sentence),
+                "{text:?}: {summary_error} | {load_error}"
+            );
+            assert!(
+                !summary_error.contains("; ") || summary_error.matches("talosconfig:").count() == 1,
+                "one sentence: {summary_error}"
+            );
         }
     }
 
     #[test]
-    fn endpoints_are_whom_talosctl_asks_and_nodes_are_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let of = |text: &str| {
+    fn endpoints_exclude_nodes() {
+        let directory = tempfile::tempdir().unwrap();
+        let endpoints_of = |text: &str| {
             let text = format!("context: a\ncontexts:\n  a:\n    {text}\n    crt: eA==\n");
-            outline(&written(folder.path(), "talosconfig", &text), None).unwrap().endpoints
+            read_summary(&write_file(directory.path(), "talosconfig", &text), None).unwrap().endpoints
         };
         assert_eq!(
-            of("endpoints: [192.0.2.1, \"[2001:db8::1]:50000\"]\n    nodes: [192.0.2.9]"),
+            endpoints_of("endpoints: [192.0.2.1, \"[2001:db8::1]:50000\"]\n    nodes: [192.0.2.9]"),
             ["192.0.2.1", "[2001:db8::1]:50000"]
         );
-        assert_eq!(of("endpoints: null\n    nodes: [192.0.2.9]"), Vec::<String>::new());
-        assert_eq!(of("target: 192.0.2.1"), ["192.0.2.1"]);
-        assert_eq!(of("target: \"\""), Vec::<String>::new());
+        assert_eq!(endpoints_of("endpoints: null\n    nodes: [192.0.2.9]"), Vec::<String>::new());
+        assert_eq!(endpoints_of("target: 192.0.2.1"), ["192.0.2.1"]);
+        assert_eq!(endpoints_of("target: \"\""), Vec::<String>::new());
     }
 }

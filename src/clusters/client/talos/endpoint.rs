@@ -1,32 +1,32 @@
-//! An endpoint in every form that talosctl takes: `192.0.2.1`, `cp1.example:50000`, `[2001:db8::1]:50000`,
+//! Parses endpoints in every form that talosctl accepts: `192.0.2.1`, `cp1.example:50000`, `[2001:db8::1]:50000`,
 //! `https://…`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-/// Talos's port.
-pub const PORT: u16 = 50_000;
+/// The default port of the Talos API.
+pub const TALOS_API_PORT: u16 = 50_000;
 /// talosctl's port for an endpoint that begins with `https://` and names no port.
-const PORT_HTTPS: u16 = 443;
+const HTTPS_PORT: u16 = 443;
 
-/// A host, by its address or by name, and a port.
+/// The host and port of a Talos API endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
-    /// An address without brackets, or a name.
+pub struct TalosEndpoint {
+    /// An IP address without brackets, or a host name.
     pub host: String,
     /// At least 1.
     pub port: u16,
 }
 
-impl Endpoint {
-    /// None if the text is not an endpoint.
+impl TalosEndpoint {
+    /// Returns `None` if the text is not an endpoint.
     #[must_use]
-    pub fn read(text: &str) -> Option<Endpoint> {
+    pub fn parse(text: &str) -> Option<TalosEndpoint> {
         let text = text.trim();
-        let (usual, rest) = match text.split_once("://") {
-            Some(("https", rest)) => (PORT_HTTPS, rest),
-            Some((_, rest)) => (PORT, rest),
-            None => (PORT, text),
+        let (default_port, rest) = match text.split_once("://") {
+            Some(("https", rest)) => (HTTPS_PORT, rest),
+            Some((_, rest)) => (TALOS_API_PORT, rest),
+            None => (TALOS_API_PORT, text),
         };
         let rest = rest.split('/').next().unwrap_or_default();
         let (host, port) = match rest.strip_prefix('[') {
@@ -38,12 +38,12 @@ impl Endpoint {
             None if rest.parse::<Ipv6Addr>().is_ok() => (rest, None),
             None => rest.split_once(':').map_or((rest, None), |(host, port)| (host, Some(port))),
         };
-        let sound = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':');
-        if host.is_empty() || !host.chars().all(sound) {
+        let is_host_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':');
+        if host.is_empty() || !host.chars().all(is_host_char) {
             return None;
         }
-        let port = port.map_or(Some(usual), |port| port.parse().ok().filter(|port| *port > 0))?;
-        Some(Endpoint { host: host.to_owned(), port })
+        let port = port.map_or(Some(default_port), |port| port.parse().ok().filter(|port| *port > 0))?;
+        Some(TalosEndpoint { host: host.to_owned(), port })
     }
 
     /// The address in its canonical form: `::ffff:192.0.2.1` is 192.0.2.1. None if the host is a name.
@@ -53,7 +53,7 @@ impl Endpoint {
     }
 }
 
-impl fmt::Display for Endpoint {
+impl fmt::Display for TalosEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.address() {
             Some(address) => SocketAddr::new(address, self.port).fmt(f),
@@ -67,9 +67,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_that_talosctl_takes_is_read() {
-        let read = |text: &str| Endpoint::read(text).map(|endpoint| endpoint.to_string());
-        for (text, wanted) in [
+    fn parses_every_talosctl_form() {
+        let parse = |text: &str| TalosEndpoint::parse(text).map(|endpoint| endpoint.to_string());
+        for (text, expected) in [
             ("192.0.2.1", "192.0.2.1:50000"),
             ("192.0.2.1:36525", "192.0.2.1:36525"),
             ("2001:db8::1", "[2001:db8::1]:50000"),
@@ -81,13 +81,13 @@ mod tests {
             ("cp1.example.org", "cp1.example.org:50000"),
             ("cp1:50000", "cp1:50000"),
         ] {
-            assert_eq!(read(text).as_deref(), Some(wanted), "{text}");
+            assert_eq!(parse(text).as_deref(), Some(expected), "{text}");
         }
         // A link-local address needs an interface of this machine.
         for text in
             ["", ":50000", "192.0.2.1:", "192.0.2.1:0", "192.0.2.1:70000", "[cp1]:50000", "a b", "fe80::1%eth0", "[::1"]
         {
-            assert_eq!(read(text), None, "{text}");
+            assert_eq!(parse(text), None, "{text}");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Which machine answers at an address. defib checks this before it sends an order there.
+//! Identifies the machine that responds at an address. defib checks this before it sends a mutating call.
 //!
-//! For an observation defib asks over a separate connection. For an order it asks again, over the same connection that
-//! carries the order: behind a load balancer, or at an address that moves, two connections may lead to two machines.
+//! An observation uses a separate connection. A mutating call repeats the check on the connection that carries the
+//! call: behind a load balancer or at a floating address, two connections may reach different machines.
 
 use std::net::IpAddr;
 use std::sync::PoisonError;
@@ -10,74 +10,84 @@ use std::time::Duration;
 use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{MachineIdentity, ProbeFailure, TimeoutStage};
 
-use super::link::Link;
-use super::state::{HostnameStatus, LocalMember, NodeAddresses, ReadError, SYSTEM, SystemInformation, content, told};
-use super::{ActError, Talos, Trouble, detail};
+use super::state::{
+    HostnameStatus, LocalMember, NodeAddresses, ResourceReadError, SYSTEM_INFO_ID, SystemInformation, decode_response,
+    fetch_spec,
+};
+use super::transport::TalosTransport;
+use super::{ProbeError, TalosActionError, TalosClient, sanitize_detail};
 use crate::client::certificate;
 
-const HOST_NAME: &str = "hostname";
+const HOSTNAME_ID: &str = "hostname";
 
-impl Talos {
-    /// The identity of the machine at this address. Each call makes a new connection, because a held one still leads to
-    /// the machine that answered when it was made.
+impl TalosClient {
+    /// Returns the identity of the machine at this address. Opens a new connection for each call, because a cached one
+    /// still leads to the machine that accepted it.
     ///
     /// # Errors
-    /// [`ReadError`].
-    pub async fn identity(&self, deadline: Duration) -> Result<MachineIdentity, ReadError> {
-        let until = AwakeInstant::now() + deadline;
-        let config = self.credential.client_config(until).await?;
-        let (channel, shown) = self.held.apart(&config, until).await?;
-        let link = self.link(channel);
-        let asked = async {
+    /// [`ResourceReadError`].
+    pub async fn identity(&self, timeout: Duration) -> Result<MachineIdentity, ResourceReadError> {
+        let deadline = AwakeInstant::now() + timeout;
+        let config = self.credential.client_config(deadline).await?;
+        let (channel, server_certificate) = self.connection.connect_uncached(&config, deadline).await?;
+        let transport = self.transport(channel);
+        let query = async {
             tokio::join!(
-                content::<HostnameStatus>(link.clone(), HOST_NAME),
-                content::<LocalMember>(link.clone(), "local"),
-                content::<SystemInformation>(link.clone(), SYSTEM),
-                self.has_vip(link),
+                fetch_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID),
+                fetch_spec::<LocalMember>(transport.clone(), "local"),
+                fetch_spec::<SystemInformation>(transport.clone(), SYSTEM_INFO_ID),
+                self.has_vip(transport),
             )
         };
-        let (host, member, system, holds_vip) = timeout_at(until, asked).await.map_err(|_| silent())?;
-        let host: HostnameStatus = told(host)?;
-        let member_id = match told::<LocalMember>(member) {
+        let (host, member, system, holds_vip) = timeout_at(deadline, query).await.map_err(|_| response_timeout())?;
+        let host: HostnameStatus = decode_response(host)?;
+        let member_id = match decode_response::<LocalMember>(member) {
             Ok(member) => u64::from_str_radix(&member.member_id, 16).ok(),
             // Talos has no such resource while it finds its etcd unhealthy, and had none before version 1.3.
-            Err(ReadError::Absent(_) | ReadError::Denied(_)) => None,
+            Err(ResourceReadError::Absent(_) | ResourceReadError::Denied(_)) => None,
             Err(error) => return Err(error),
         };
-        let certificate_name = certificate::common_name(&shown).unwrap_or_default();
+        let certificate_name = certificate::common_name(&server_certificate).unwrap_or_default();
         // Talos in a container has no firmware.
-        let uuid = told::<SystemInformation>(system).ok().map(|system| detail(&system.uuid).to_ascii_lowercase());
+        let uuid = decode_response::<SystemInformation>(system)
+            .ok()
+            .map(|system| sanitize_detail(&system.uuid).to_ascii_lowercase());
         let uuid = uuid.filter(|uuid| !uuid.is_empty());
-        Ok(MachineIdentity { host_name: detail(&host.hostname), certificate_name, member_id, holds_vip, uuid })
+        Ok(MachineIdentity { host_name: sanitize_detail(&host.hostname), certificate_name, member_id, holds_vip, uuid })
     }
 
-    /// Whether the machine has the cluster's VIP now. None if the cluster has none, or if the machine does not say.
-    async fn has_vip(&self, link: Link) -> Option<bool> {
+    /// Returns whether the machine currently holds the cluster's VIP. `None` if there is no VIP or the query fails.
+    async fn has_vip(&self, transport: TalosTransport) -> Option<bool> {
         let vip = match self.vip? {
             IpAddr::V4(vip) => vip.octets().to_vec(),
             IpAddr::V6(vip) => vip.octets().to_vec(),
         };
-        let addresses = told::<NodeAddresses>(content::<NodeAddresses>(link, "current").await).ok()?;
-        Some(addresses.addresses.iter().any(|one| one.ip == vip))
+        let addresses =
+            decode_response::<NodeAddresses>(fetch_spec::<NodeAddresses>(transport, "current").await).ok()?;
+        Some(addresses.addresses.iter().any(|address| address.ip == vip))
     }
 
-    /// Checks that the machine at the other end of this connection is the intended one, if its name is configured.
-    pub(super) async fn is_meant(&self, link: &Link, until: AwakeInstant) -> Result<(), ActError> {
-        let Some(meant) = &self.name else { return Ok(()) };
-        let asked = timeout_at(until, content::<HostnameStatus>(link.clone(), HOST_NAME)).await;
-        let host = asked.map_err(|_| silent()).and_then(told::<HostnameStatus>);
-        let host = host.map_err(|error| ActError::NotSent(error.into()))?;
-        let who = MachineIdentity { host_name: detail(&host.hostname), ..MachineIdentity::default() };
-        let first = self.first_name.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if who.matches_node(meant) || first.is_some_and(|first| who.matches_node(&first)) {
+    /// Verifies that this connection leads to the expected machine, if a hostname is configured.
+    pub(super) async fn verify_hostname(
+        &self,
+        transport: &TalosTransport,
+        deadline: AwakeInstant,
+    ) -> Result<(), TalosActionError> {
+        let Some(expected) = &self.expected_hostname else { return Ok(()) };
+        let query = timeout_at(deadline, fetch_spec::<HostnameStatus>(transport.clone(), HOSTNAME_ID)).await;
+        let host = query.map_err(|_| response_timeout()).and_then(decode_response::<HostnameStatus>);
+        let host = host.map_err(|error| TalosActionError::NotSent(error.into()))?;
+        let identity = MachineIdentity { host_name: sanitize_detail(&host.hostname), ..MachineIdentity::default() };
+        let recorded = self.recorded_hostname.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if identity.matches_node(expected) || recorded.is_some_and(|recorded| identity.matches_node(&recorded)) {
             return Ok(());
         }
-        Err(ActError::AnotherMachine { meant: meant.clone(), answers: who.host_name })
+        Err(TalosActionError::WrongMachine { expected: expected.clone(), actual: identity.host_name })
     }
 }
 
-fn silent() -> ReadError {
-    Trouble::from(ProbeFailure::Timeout(TimeoutStage::Response)).into()
+fn response_timeout() -> ResourceReadError {
+    ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response)).into()
 }
 
 #[cfg(test)]
@@ -95,41 +105,41 @@ mod tests {
 
     use super::super::wire::state::{GetRequest, GetResponse, Resource, Spec};
     use super::*;
-    use crate::client::kept::Kept;
-    use crate::client::testing::{Authority, LOOPBACK, Server};
-    use crate::client::tls::Files;
+    use crate::client::credential_cache::CredentialCache;
+    use crate::client::testing::{LOOPBACK, LoopbackServer, TestCa};
+    use crate::client::tls::PemCredentialLoader;
 
-    const WITHIN: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// A machine that gives its identity, and records every other request.
-    async fn cp1(authority: &Authority) -> (Server, Arc<Mutex<Vec<String>>>) {
-        let others = Arc::new(Mutex::new(Vec::new()));
-        let heard = Arc::clone(&others);
-        let server = Server::tls(authority.server(LOOPBACK, 2100), move |stream| {
-            let heard = Arc::clone(&heard);
-            let answer = service_fn(move |request| answer(request, Arc::clone(&heard)));
-            // Each connection has a task of its own, because one is held while the next is made.
-            tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), answer));
+    /// Starts a fake machine `start_cp1` that serves its identity and records every other request.
+    async fn start_cp1(ca: &TestCa) -> (LoopbackServer, Arc<Mutex<Vec<String>>>) {
+        let other_calls = Arc::new(Mutex::new(Vec::new()));
+        let recorder = Arc::clone(&other_calls);
+        let server = LoopbackServer::tls(ca.mtls_acceptor(LOOPBACK, 2100), move |stream| {
+            let recorder = Arc::clone(&recorder);
+            let service = service_fn(move |request| respond(request, Arc::clone(&recorder)));
+            // Each connection gets its own task, because one stays open while the next is made.
+            tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
             std::future::ready(())
         })
         .await;
-        (server, others)
+        (server, other_calls)
     }
 
-    async fn answer(
+    async fn respond(
         request: Request<Incoming>,
-        others: Arc<Mutex<Vec<String>>>,
+        other_calls: Arc<Mutex<Vec<String>>>,
     ) -> Result<Response<impl hyper::body::Body<Data = Bytes, Error = Infallible>>, Infallible> {
         let path = request.uri().path().to_owned();
         let body = request.into_body().collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-        let asked = GetRequest::decode(body.get(5..).unwrap_or_default()).unwrap_or_default();
-        // As Talos's own code writes them.
-        let (code, content) = match (path.as_str(), asked.id.as_str()) {
-            ("/cosi.resource.State/Get", HOST_NAME) => (0, &b"\x0a\x03cp1"[..]),
+        let get_request = GetRequest::decode(body.get(5..).unwrap_or_default()).unwrap_or_default();
+        // The bytes as Talos encodes them.
+        let (code, content) = match (path.as_str(), get_request.id.as_str()) {
+            ("/cosi.resource.State/Get", HOSTNAME_ID) => (0, &b"\x0a\x03cp1"[..]),
             ("/cosi.resource.State/Get", "local") => (0, &b"\x0a\x100000000052c0d3c9"[..]),
-            ("/cosi.resource.State/Get", SYSTEM) => (0, &b"\x2a\x2400000000-0000-4000-8000-0000000001AB"[..]),
+            ("/cosi.resource.State/Get", SYSTEM_INFO_ID) => (0, &b"\x2a\x2400000000-0000-4000-8000-0000000001AB"[..]),
             _ => {
-                others.lock().unwrap().push(path);
+                other_calls.lock().unwrap().push(path);
                 (12, &[][..])
             }
         };
@@ -142,48 +152,48 @@ mod tests {
         Ok(response.body(body.with_trailers(std::future::ready(Some(Ok(trailers))))).unwrap())
     }
 
-    fn talos(authority: &Authority, server: &Server) -> (Talos, tempfile::TempDir) {
-        let folder = tempfile::tempdir().unwrap();
-        let files = Files::new(&authority.credential(folder.path()));
-        (Talos::new(Arc::new(Kept::new(files)), server.address), folder)
+    fn talos_client(ca: &TestCa, server: &LoopbackServer) -> (TalosClient, tempfile::TempDir) {
+        let directory = tempfile::tempdir().unwrap();
+        let files = PemCredentialLoader::new(&ca.write_credential(directory.path()));
+        (TalosClient::new(Arc::new(CredentialCache::new(files)), server.address), directory)
     }
 
     #[tokio::test]
-    async fn a_machine_says_who_it_is() {
-        let authority = Authority::new();
-        let (server, _) = cp1(&authority).await;
-        let (talos, _folder) = talos(&authority, &server);
-        let who = talos.identity(WITHIN).await.unwrap();
-        assert_eq!((who.host_name.as_str(), who.member_id), ("cp1", Some(0x52c0_d3c9)));
-        assert_eq!(who.uuid.as_deref(), Some("00000000-0000-4000-8000-0000000001ab"));
-        assert!(!who.certificate_name.is_empty(), "the certificate is the one of this connection");
+    async fn reads_machine_identity() {
+        let ca = TestCa::new();
+        let (server, _) = start_cp1(&ca).await;
+        let (talos, _directory) = talos_client(&ca, &server);
+        let identity = talos.identity(TIMEOUT).await.unwrap();
+        assert_eq!((identity.host_name.as_str(), identity.member_id), ("cp1", Some(0x52c0_d3c9)));
+        assert_eq!(identity.uuid.as_deref(), Some("00000000-0000-4000-8000-0000000001ab"));
+        assert!(!identity.certificate_name.is_empty(), "the certificate is the one of this connection");
     }
 
     #[tokio::test]
-    async fn an_order_is_not_sent_to_another_machine_than_the_one_that_is_meant() {
-        let authority = Authority::new();
-        let (server, orders) = cp1(&authority).await;
-        let (talos, _folder) = talos(&authority, &server);
-        let talos = talos.called("cp2");
-        let error = talos.restart_service("kubelet", tokio::time::Instant::now() + WITHIN, WITHIN).await.unwrap_err();
+    async fn does_not_send_action_to_wrong_machine() {
+        let ca = TestCa::new();
+        let (server, calls) = start_cp1(&ca).await;
+        let (talos, _directory) = talos_client(&ca, &server);
+        let talos = talos.with_expected_hostname("cp2");
+        let error = talos.restart_service("kubelet", tokio::time::Instant::now() + TIMEOUT, TIMEOUT).await.unwrap_err();
         assert_eq!(error.to_string(), "nothing was sent: cp1 answers at the address of cp2");
-        assert!(orders.lock().unwrap().is_empty());
-        let talos = talos.called("cp1.example.com");
-        let error = talos.restart_service("kubelet", tokio::time::Instant::now() + WITHIN, WITHIN).await.unwrap_err();
-        assert!(matches!(error, ActError::Refused(_)), "{error:?}");
-        assert_eq!(*orders.lock().unwrap(), ["/machine.MachineService/ServiceRestart"]);
+        assert!(calls.lock().unwrap().is_empty());
+        let talos = talos.with_expected_hostname("cp1.example.com");
+        let error = talos.restart_service("kubelet", tokio::time::Instant::now() + TIMEOUT, TIMEOUT).await.unwrap_err();
+        assert!(matches!(error, TalosActionError::Refused(_)), "{error:?}");
+        assert_eq!(*calls.lock().unwrap(), ["/machine.MachineService/ServiceRestart"]);
     }
 
     #[tokio::test]
-    async fn a_node_with_a_name_of_its_own_gets_orders_under_its_first_host_name() {
-        let authority = Authority::new();
-        let (server, orders) = cp1(&authority).await;
-        let (talos, _folder) = talos(&authority, &server);
-        let talos = talos.called("rack-7");
-        for (first, sent) in [(None, 0), (Some("cp2"), 0), (Some("cp1"), 1)] {
-            talos.known_as(first);
-            talos.restart_service("kubelet", tokio::time::Instant::now() + WITHIN, WITHIN).await.unwrap_err();
-            assert_eq!(orders.lock().unwrap().len(), sent, "{first:?}");
+    async fn sends_action_to_node_with_recorded_hostname() {
+        let ca = TestCa::new();
+        let (server, calls) = start_cp1(&ca).await;
+        let (talos, _directory) = talos_client(&ca, &server);
+        let talos = talos.with_expected_hostname("rack-7");
+        for (recorded, sent) in [(None, 0), (Some("cp2"), 0), (Some("cp1"), 1)] {
+            talos.set_recorded_hostname(recorded);
+            talos.restart_service("kubelet", tokio::time::Instant::now() + TIMEOUT, TIMEOUT).await.unwrap_err();
+            assert_eq!(calls.lock().unwrap().len(), sent, "{recorded:?}");
         }
     }
 }

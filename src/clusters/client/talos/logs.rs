@@ -1,107 +1,124 @@
-//! The logs of a machine as they are now: of its services, its containers and its kernel. Each has a limit.
+//! Fetches the current service, container and kernel logs of a machine, each with a size limit.
 
 use std::time::Duration;
 
 use defib_engine::observation::{PodContainer, ProbeFailure, TimeoutStage};
 use tonic::{Status, Streaming};
 
-use super::hanging::Call;
-use super::link::Link;
-use super::{PODS, Talos, Trouble, id_in_talos, machine, only, wire};
+use super::hung_calls::HangProneCall;
+use super::transport::TalosTransport;
+use super::{CRI_NAMESPACE, ProbeError, TalosClient, machine_client, single_message, talos_container_id, wire};
 
-/// An empty piece of a log counts as this many bytes.
-pub(super) const PIECE_BYTES_MIN: usize = 64;
-/// The limit of one log.
+/// An empty log chunk counts as this many bytes.
+pub(super) const CHUNK_BYTES_MIN: usize = 64;
+/// Maximum size of one log.
 const LOG_BYTES_MAX: usize = 1024 * 1024;
-/// The limit of the kernel's log. Its ring buffer is far smaller.
+/// Maximum size of the kernel log. The kernel's ring buffer is far smaller.
 const KERNEL_LOG_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-impl Talos {
-    /// The last lines of the kubelet's log, at most 1 MiB of them.
+impl TalosClient {
+    /// Returns the last lines of the kubelet's log, up to 1 MiB.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub async fn kubelet_log(&self, tail_lines: u16, deadline: Duration) -> Result<String, Trouble> {
-        self.over_link(deadline, |link| read(link, service_log("kubelet", tail_lines))).await?
+    /// [`ProbeError`].
+    pub async fn kubelet_log(&self, tail_lines: u16, timeout: Duration) -> Result<String, ProbeError> {
+        self.query_transport(timeout, |transport| fetch_log(transport, service_log_request("kubelet", tail_lines)))
+            .await?
     }
 
-    /// The last lines of the log of the pods' container runtime, at most 1 MiB of them.
+    /// Returns the last lines of the container runtime's log, up to 1 MiB.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub async fn runtime_log(&self, tail_lines: u16, deadline: Duration) -> Result<String, Trouble> {
-        self.over_link(deadline, |link| read(link, service_log("cri", tail_lines))).await?
+    /// [`ProbeError`].
+    pub async fn runtime_log(&self, tail_lines: u16, timeout: Duration) -> Result<String, ProbeError> {
+        self.query_transport(timeout, |transport| fetch_log(transport, service_log_request("cri", tail_lines))).await?
     }
 
-    /// The last lines of the log of a pod's container, at most 1 MiB of them, in the container runtime's format. The
-    /// log of a dead container can be read as long as Talos lists the container.
+    /// Returns the last lines of a pod container's log, up to 1 MiB, in the container runtime's format. An exited
+    /// container's log is available as long as Talos lists the container.
     ///
     /// # Errors
-    /// [`Trouble`].
+    /// [`ProbeError`].
     pub async fn container_log(
         &self,
         container: &PodContainer,
         tail_lines: u16,
-        deadline: Duration,
-    ) -> Result<String, Trouble> {
-        let (id, driver) = (id_in_talos(container), wire::ContainerDriver::Cri.into());
-        let request =
-            &wire::LogsRequest { namespace: PODS.to_owned(), id, driver, follow: false, tail_lines: tail_lines.into() };
-        // A disk that hangs must not use up the deadline: that would cost the connection.
-        let ask = |link| async move {
-            self.hanging.ask(Call::ContainerLog, deadline * 2 / 3, read(link, request.clone())).await.transpose()
+        timeout: Duration,
+    ) -> Result<String, ProbeError> {
+        let (id, driver) = (talos_container_id(container), wire::ContainerDriver::Cri.into());
+        let request = &wire::LogsRequest {
+            namespace: CRI_NAMESPACE.to_owned(),
+            id,
+            driver,
+            follow: false,
+            tail_lines: tail_lines.into(),
         };
-        self.over_link(deadline, ask)
+        // A hung disk must not exhaust the timeout, because that would drop the connection.
+        let query = |transport| async move {
+            self.hung_calls
+                .try_call(HangProneCall::ContainerLog, timeout * 2 / 3, fetch_log(transport, request.clone()))
+                .await
+                .transpose()
+        };
+        self.query_transport(timeout, query)
             .await?
             .unwrap_or_else(|| Err(ProbeFailure::Timeout(TimeoutStage::Response).into()))
     }
 
-    /// Reads the kernel's log, at most 8 MiB of it. `hear` gets each line, the oldest first, and collects the result.
+    /// Reads up to 8 MiB of the kernel log and folds its lines, oldest first, into a `T` with `on_line`.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub async fn kernel_log<T: Default>(&self, hear: impl Fn(&mut T, &str), deadline: Duration) -> Result<T, Trouble> {
-        let hear = &hear;
-        self.ask(deadline, |mut machine| async move {
+    /// [`ProbeError`].
+    pub async fn kernel_log<T: Default>(
+        &self,
+        on_line: impl Fn(&mut T, &str),
+        timeout: Duration,
+    ) -> Result<T, ProbeError> {
+        let on_line = &on_line;
+        self.query(timeout, |mut machine| async move {
             let request = wire::DmesgRequest { follow: false, tail: false };
-            let take =
-                |heard: &mut T, piece: &[u8]| String::from_utf8_lossy(piece).lines().for_each(|line| hear(heard, line));
-            pieces(machine.dmesg(request).await?.into_inner(), KERNEL_LOG_BYTES_MAX, take).await
+            let on_chunk = |state: &mut T, chunk: &[u8]| {
+                String::from_utf8_lossy(chunk).lines().for_each(|line| on_line(state, line))
+            };
+            fold_chunks(machine.dmesg(request).await?.into_inner(), KERNEL_LOG_BYTES_MAX, on_chunk).await
         })
         .await?
     }
 }
 
-/// A request for the last lines of a service's log, which Talos keeps in memory.
-pub(super) fn service_log(service: &str, tail_lines: u16) -> wire::LogsRequest {
+/// Builds a request for the last lines of a service's log, which Talos keeps in memory.
+pub(super) fn service_log_request(service: &str, tail_lines: u16) -> wire::LogsRequest {
     let (id, driver) = (service.to_owned(), wire::ContainerDriver::Containerd.into());
     wire::LogsRequest { namespace: "system".to_owned(), id, driver, follow: false, tail_lines: tail_lines.into() }
 }
 
-async fn read(link: Link, request: wire::LogsRequest) -> Result<Result<String, Trouble>, Status> {
-    let take = |log: &mut Vec<u8>, piece: &[u8]| log.extend(piece);
-    let log = pieces(machine(link).logs(request).await?.into_inner(), LOG_BYTES_MAX, take).await?;
+async fn fetch_log(
+    transport: TalosTransport,
+    request: wire::LogsRequest,
+) -> Result<Result<String, ProbeError>, Status> {
+    let on_chunk = |log: &mut Vec<u8>, chunk: &[u8]| log.extend(chunk);
+    let log = fold_chunks(machine_client(transport).logs(request).await?.into_inner(), LOG_BYTES_MAX, on_chunk).await?;
     Ok(log.map(|log| String::from_utf8_lossy(&log).into_owned()))
 }
 
-/// Passes a stream of pieces to `take`, at most `bytes_max` bytes in all.
-async fn pieces<T: Default>(
+/// Folds the chunks of a stream with `on_chunk`, up to `bytes_max` bytes in total.
+async fn fold_chunks<T: Default>(
     mut stream: Streaming<wire::Data>,
     bytes_max: usize,
-    take: impl Fn(&mut T, &[u8]),
-) -> Result<Result<T, Trouble>, Status> {
-    let (mut taken, mut bytes) = (T::default(), 0);
-    while let Some(piece) = stream.message().await? {
-        let piece = match only(vec![piece], |piece| piece.metadata.as_ref()) {
-            Ok(piece) => piece.bytes,
-            Err(trouble) => return Ok(Err(trouble)),
+    on_chunk: impl Fn(&mut T, &[u8]),
+) -> Result<Result<T, ProbeError>, Status> {
+    let (mut state, mut total_bytes) = (T::default(), 0);
+    while let Some(chunk) = stream.message().await? {
+        let chunk = match single_message(vec![chunk], |chunk| chunk.metadata.as_ref()) {
+            Ok(chunk) => chunk.bytes,
+            Err(error) => return Ok(Err(error)),
         };
-        // Empty pieces cost time, too.
-        bytes += piece.len().max(PIECE_BYTES_MIN);
-        if bytes > bytes_max {
+        // Empty chunks cost time too.
+        total_bytes += chunk.len().max(CHUNK_BYTES_MIN);
+        if total_bytes > bytes_max {
             return Ok(Err(ProbeFailure::TooLarge.into()));
         }
-        take(&mut taken, &piece);
+        on_chunk(&mut state, &chunk);
     }
-    Ok(Ok(taken))
+    Ok(Ok(state))
 }

@@ -1,12 +1,12 @@
-//! The figures of one machine: memory, processor, load, disks, clock. defib asks for memory and processor each
-//! time, and for the others when their last answers are old, all within one deadline.
+//! Collects the metrics of one machine: memory, CPU, load, disks and clock. Memory and CPU are queried every time, the
+//! others when their cached values expire, all within one timeout.
 //!
-//! Every Talos gives memory, processor and load; without them there is no answer. The others stay empty when the
-//! machine refuses them or does not answer, and get only a part of the deadline. The filesystems come from a list that
-//! defib asks for rarely ([`super::mounts`]).
+//! Every Talos version reports memory, CPU and load; the query fails without them. The others get only part of the
+//! timeout, and stay empty if the machine rejects the call or does not respond. The filesystems come from a list that
+//! is requested rarely ([`super::mounts`]).
 //!
-//! The machine's time comes with the beginning of a watch. Talos's own call for the time would make the machine ask its
-//! time server each time.
+//! The machine's time is taken from the start of a watch. Talos's own time call would make the machine query its time
+//! server every time.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,146 +14,154 @@ use defib_base::awake_time::{TimeoutError, timeout};
 use defib_engine::observation::{CpuTimes, DiskStats, TalosMachine};
 use tonic::Status;
 
-use super::lately::Lately;
-use super::link::Link;
+use super::transport::TalosTransport;
+use super::ttl_cache::TtlCache;
 use super::wire::state::state_client::StateClient;
 use super::wire::state::{EventType, Timestamp};
-use super::{ANSWER_BYTES_MAX, Talos, Trouble, detail, machine, only, watch, wire};
+use super::{
+    ProbeError, RESPONSE_BYTES_MAX, TalosClient, machine_client, sanitize_detail, single_message, watch, wire,
+};
 
 /// At most this many disks of one machine are kept.
 const DISKS_MAX: usize = 64;
 
-/// Devices that are files or memory, not disks.
-const NOT_DISKS: [&str; 2] = ["loop", "ram"];
+/// Name prefixes of devices that are backed by files or memory.
+const VIRTUAL_DEVICE_PREFIXES: [&str; 2] = ["loop", "ram"];
 
-/// At most this many messages are read until a watch has begun. A machine has one watchdog.
-const MESSAGES_MAX: usize = 16;
+/// Maximum number of messages read while a watch bootstraps. A machine has one watchdog.
+const BOOTSTRAP_MESSAGES_MAX: usize = 16;
 
-/// Load, clock and watchdog are asked for in every third round, which may come a little before 30 s are over.
-const SLOW_FOR: Duration = Duration::from_secs(25);
-/// No rule reads the counters of the disks. They are for people who read a recording.
-const DISKS_FOR: Duration = Duration::from_secs(5 * 60);
+/// Load, clock and watchdog are queried in every third poll, which may come slightly before 30 s have passed.
+const SLOW_METRICS_TTL: Duration = Duration::from_secs(25);
+/// No rule reads the disk counters. They are for operators who read a recording.
+const DISK_STATS_TTL: Duration = Duration::from_secs(5 * 60);
 
-/// The last answers to what is not asked for each time.
+/// Caches the metrics that are not queried every time.
 #[derive(Debug, Default)]
-pub(super) struct Slow {
-    load: Lately<wire::LoadAvgResponse>,
-    disks: Lately<wire::DiskStatsResponse>,
-    begun: Lately<Begun>,
+pub(super) struct SlowMetricsCache {
+    load: TtlCache<wire::LoadAvgResponse>,
+    disks: TtlCache<wire::DiskStatsResponse>,
+    bootstrap: TtlCache<WatchBootstrap>,
 }
 
-impl Slow {
-    pub(super) fn forget(&self) {
-        self.load.forget();
-        self.disks.forget();
-        self.begun.forget();
+impl SlowMetricsCache {
+    pub(super) fn clear(&self) {
+        self.load.clear();
+        self.disks.clear();
+        self.bootstrap.clear();
     }
 }
 
-/// What the beginning of a watch shows.
+/// The information in the bootstrap events of a watchdog watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Begun {
-    /// Whether Talos feeds a watchdog; `None`: unknown.
+struct WatchBootstrap {
+    /// Whether Talos feeds a watchdog. `None` if unknown.
     watchdog: Option<bool>,
-    /// The machine's clock minus ours, and the possible error, in ms.
-    clock: Option<(i64, u64)>,
+    /// The machine's clock minus the local clock, and the uncertainty, in ms.
+    clock_offset: Option<(i64, u64)>,
 }
 
-impl Talos {
-    /// The machine's current counters.
+impl TalosClient {
+    /// Returns the machine's current metrics.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub async fn machine(&self, deadline: Duration) -> Result<TalosMachine, Trouble> {
-        let for_rest = deadline * 2 / 3;
-        let ask = |link: Link| async move {
-            let (mut one, mut two) = (machine(link.clone()), machine(link.clone()));
-            let load = async { machine(link.clone()).load_avg(wire::Empty {}).await.map(tonic::Response::into_inner) };
-            let disks = async { Ok(machine(link.clone()).disk_stats(wire::Empty {}).await?.into_inner()) };
-            let (memory, stat, load, disks, filesystems, begun) = tokio::join!(
-                one.memory(wire::Empty {}),
-                two.system_stat(wire::Empty {}),
-                self.slow.load.or(SLOW_FOR, load),
-                timeout(for_rest, self.slow.disks.or(DISKS_FOR, disks)),
-                self.filesystems(link.clone(), for_rest),
-                timeout(for_rest, self.slow.begun.or(SLOW_FOR, begun(link.clone()))),
+    /// [`ProbeError`].
+    pub async fn machine_metrics(&self, time_limit: Duration) -> Result<TalosMachine, ProbeError> {
+        let optional_limit = time_limit * 2 / 3;
+        let query = |transport: TalosTransport| async move {
+            let (mut memory_client, mut stat_client) =
+                (machine_client(transport.clone()), machine_client(transport.clone()));
+            let load = async {
+                machine_client(transport.clone()).load_avg(wire::Empty {}).await.map(tonic::Response::into_inner)
+            };
+            let disks = async { Ok(machine_client(transport.clone()).disk_stats(wire::Empty {}).await?.into_inner()) };
+            let (memory, stat, load, disks, filesystems, bootstrap) = tokio::join!(
+                memory_client.memory(wire::Empty {}),
+                stat_client.system_stat(wire::Empty {}),
+                self.slow_metrics.load.get_or_fetch(SLOW_METRICS_TTL, load),
+                timeout(optional_limit, self.slow_metrics.disks.get_or_fetch(DISK_STATS_TTL, disks)),
+                self.filesystems(transport.clone(), optional_limit),
+                timeout(
+                    optional_limit,
+                    self.slow_metrics.bootstrap.get_or_fetch(SLOW_METRICS_TTL, read_watch_bootstrap(transport.clone()))
+                ),
             );
-            let (disks, begun) = (told(disks)?, told(begun)?.unwrap_or_default());
-            Ok((memory?.into_inner(), stat?.into_inner(), load?, disks, filesystems, begun))
+            let (disks, bootstrap) = (optional_response(disks)?, optional_response(bootstrap)?.unwrap_or_default());
+            Ok((memory?.into_inner(), stat?.into_inner(), load?, disks, filesystems, bootstrap))
         };
-        let (memory, stat, load, disks, filesystems, begun) = self.over_link(deadline, ask).await?;
-        let memory = only(memory.messages, |memory| memory.metadata.as_ref())?.meminfo.unwrap_or_default();
-        let stat = only(stat.messages, |stat| stat.metadata.as_ref())?;
-        let load = only(load.messages, |load| load.metadata.as_ref())?;
-        let disks = disks.map(|disks| only(disks.messages, |disks| disks.metadata.as_ref()));
-        self.hanging.machine_booted(stat.boot_time);
+        let (memory, stat, load, disks, filesystems, bootstrap) = self.query_transport(time_limit, query).await?;
+        let memory = single_message(memory.messages, |memory| memory.metadata.as_ref())?.meminfo.unwrap_or_default();
+        let stat = single_message(stat.messages, |stat| stat.metadata.as_ref())?;
+        let load = single_message(load.messages, |load| load.metadata.as_ref())?;
+        let disks = disks.map(|disks| single_message(disks.messages, |disks| disks.metadata.as_ref()));
+        self.hung_calls.record_boot_time(stat.boot_time);
         Ok(TalosMachine {
             memory_total_bytes: memory.memtotal.saturating_mul(1024),
             memory_available_bytes: memory.memavailable.saturating_mul(1024),
             boot_time_s: stat.boot_time,
-            cpu: cpu(&stat.cpu_total.unwrap_or_default()),
+            cpu: parse_cpu_times(&stat.cpu_total.unwrap_or_default()),
             load1: load.load1,
             load5: load.load5,
             load15: load.load15,
             processes_running: stat.process_running,
             processes_blocked: stat.process_blocked,
-            disks: disks.and_then(Result::ok).map_or_else(Vec::new, |disks| kept(disks.devices)),
+            disks: disks.and_then(Result::ok).map_or_else(Vec::new, |disks| parse_disks(disks.devices)),
             filesystems,
-            watchdog: begun.watchdog,
-            clock_offset_ms: begun.clock.map(|(offset_ms, _)| offset_ms),
-            clock_uncertainty_ms: begun.clock.map_or(0, |(_, uncertainty_ms)| uncertainty_ms),
+            watchdog: bootstrap.watchdog,
+            clock_offset_ms: bootstrap.clock_offset.map(|(offset_ms, _)| offset_ms),
+            clock_uncertainty_ms: bootstrap.clock_offset.map_or(0, |(_, uncertainty_ms)| uncertainty_ms),
         })
     }
 }
 
-/// Begins a watch of the machine's watchdogs. Talos first sends those that it feeds, and then a mark with the machine's
-/// time.
-async fn begun(link: Link) -> Result<Begun, Status> {
-    let mut client = StateClient::new(link).max_decoding_message_size(ANSWER_BYTES_MAX);
-    let request = watch::request("runtime", "WatchdogTimerStatuses.runtime.talos.dev", true);
-    let sent = std::time::Instant::now();
+/// Starts a watch of the machine's watchdogs. Talos first sends the watchdogs that it feeds, then a marker event with
+/// the machine's time.
+async fn read_watch_bootstrap(transport: TalosTransport) -> Result<WatchBootstrap, Status> {
+    let mut client = StateClient::new(transport).max_decoding_message_size(RESPONSE_BYTES_MAX);
+    let request = watch::watch_request("runtime", "WatchdogTimerStatuses.runtime.talos.dev", true);
+    let sent_at = std::time::Instant::now();
     let mut messages = client.watch(request).await?.into_inner();
     let mut watchdog = false;
-    for _ in 0..MESSAGES_MAX {
+    for _ in 0..BOOTSTRAP_MESSAGES_MAX {
         let Some(message) = messages.message().await? else { break };
         for event in message.event {
             match event.event_type() {
                 EventType::Created => watchdog = true,
                 EventType::Bootstrapped => {
-                    let created = event.resource.and_then(|mark| mark.metadata?.created);
+                    let created = event.resource.and_then(|marker| marker.metadata?.created);
                     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                    let clock = created.and_then(|created| offset(created, now, sent.elapsed()));
-                    return Ok(Begun { watchdog: Some(watchdog), clock });
+                    let clock = created.and_then(|created| clock_offset(created, now, sent_at.elapsed()));
+                    return Ok(WatchBootstrap { watchdog: Some(watchdog), clock_offset: clock });
                 }
                 _ => {}
             }
         }
     }
-    Ok(Begun::default())
+    Ok(WatchBootstrap::default())
 }
 
-/// The machine's clock minus ours, and the possible error, in ms. The machine read its clock at some moment of the
-/// exchange, which ended `now` by our clock. With two readings of our clock, a jump between them would look like an
-/// error of the machine's clock.
-fn offset(machine: Timestamp, now: Duration, took: Duration) -> Option<(i64, u64)> {
-    let half = took / 2;
-    let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-    let middle_ms = i64::try_from(ms(now.saturating_sub(half))).ok()?;
-    let machine_ms = machine.seconds.checked_mul(1_000)?.checked_add(i64::from(machine.nanos) / 1_000_000)?;
+/// Returns the machine's clock minus the local clock, and the uncertainty, in ms. The machine read its clock at some
+/// point during the round trip, which ended at local time `now`. The local wall clock is read only once, because a jump
+/// between two readings would look like an error in the machine's clock.
+fn clock_offset(machine_time: Timestamp, now: Duration, round_trip: Duration) -> Option<(i64, u64)> {
+    let half = round_trip / 2;
+    let to_ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let middle_ms = i64::try_from(to_ms(now.saturating_sub(half))).ok()?;
+    let machine_ms = machine_time.seconds.checked_mul(1_000)?.checked_add(i64::from(machine_time.nanos) / 1_000_000)?;
     // Rounded up, because the comparison uses whole milliseconds.
-    Some((machine_ms.checked_sub(middle_ms)?, ms(half).saturating_add(1)))
+    Some((machine_ms.checked_sub(middle_ms)?, to_ms(half).saturating_add(1)))
 }
 
-/// None if the machine refused or did not answer in time. A failed connection stays an error.
-fn told<T>(answer: Result<Result<T, Status>, TimeoutError>) -> Result<Option<T>, Status> {
-    match answer {
-        Ok(Ok(answer)) => Ok(Some(answer)),
+/// Returns `None` if the machine rejected the call or timed out. A connection failure remains an error.
+fn optional_response<T>(response: Result<Result<T, Status>, TimeoutError>) -> Result<Option<T>, Status> {
+    match response {
+        Ok(Ok(response)) => Ok(Some(response)),
         Ok(Err(status)) if std::error::Error::source(&status).is_some() => Err(status),
         Ok(Err(_)) | Err(_) => Ok(None),
     }
 }
 
-fn cpu(times: &wire::CpuStat) -> CpuTimes {
+fn parse_cpu_times(times: &wire::CpuStat) -> CpuTimes {
     CpuTimes {
         user_s: times.user,
         nice_s: times.nice,
@@ -166,10 +174,10 @@ fn cpu(times: &wire::CpuStat) -> CpuTimes {
     }
 }
 
-fn kept(devices: Vec<wire::DiskStat>) -> Vec<DiskStats> {
-    let is_disk = |disk: &wire::DiskStat| !NOT_DISKS.iter().any(|name| disk.name.starts_with(name));
+fn parse_disks(devices: Vec<wire::DiskStat>) -> Vec<DiskStats> {
+    let is_disk = |disk: &wire::DiskStat| !VIRTUAL_DEVICE_PREFIXES.iter().any(|name| disk.name.starts_with(name));
     let disk = |disk: wire::DiskStat| DiskStats {
-        name: detail(&disk.name),
+        name: sanitize_detail(&disk.name),
         write_completed: disk.write_completed,
         write_time_ms: disk.write_time_ms,
         io_in_progress: disk.io_in_progress,
@@ -183,20 +191,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_offset_counts_from_the_middle_of_the_exchange() {
-        let told = |seconds, nanos| {
-            offset(Timestamp { seconds, nanos }, Duration::from_millis(1_000_005), Duration::from_millis(10))
+    fn clock_offset_uses_midpoint_of_round_trip() {
+        let offset_at = |seconds, nanos| {
+            clock_offset(Timestamp { seconds, nanos }, Duration::from_millis(1_000_005), Duration::from_millis(10))
         };
-        assert_eq!(told(1_000, 0), Some((0, 6)));
-        assert_eq!(told(998, 500_000_000), Some((-1_500, 6)));
-        assert_eq!(told(i64::MAX, 0), None);
+        assert_eq!(offset_at(1_000, 0), Some((0, 6)));
+        assert_eq!(offset_at(998, 500_000_000), Some((-1_500, 6)));
+        assert_eq!(offset_at(i64::MAX, 0), None);
     }
 
     #[test]
-    fn what_looks_like_a_disk_is_none_and_disks_are_bounded() {
+    fn skips_virtual_devices_and_limits_disk_count() {
         let disk = |name: String| wire::DiskStat { name, ..wire::DiskStat::default() };
-        let names = kept(["sda", "loop0", "ram3", "dm-0"].map(|name| disk(name.to_owned())).to_vec());
+        let names = parse_disks(["sda", "loop0", "ram3", "dm-0"].map(|name| disk(name.to_owned())).to_vec());
         assert_eq!(names.iter().map(|disk| disk.name.as_str()).collect::<Vec<_>>(), ["sda", "dm-0"]);
-        assert_eq!(kept((0..1_000).map(|at| disk(format!("sd{at}"))).collect()).len(), DISKS_MAX);
+        assert_eq!(parse_disks((0..1_000).map(|index| disk(format!("sd{index}"))).collect()).len(), DISKS_MAX);
     }
 }

@@ -1,58 +1,64 @@
-//! The filesystems of a machine, from Talos's list of mounts. That call [can hang](super::hanging), so defib makes it
-//! once in five minutes at most.
+//! Derives a machine's filesystems from Talos's list of mounts. That call [can hang](super::hung_calls), so defib sends
+//! it at most once every five minutes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::FilesystemUsage;
 
-use super::hanging::Call;
-use super::link::Link;
-use super::{LIST_BYTES_MAX, Talos, detail, machine, only, wire};
+use super::hung_calls::HangProneCall;
+use super::transport::TalosTransport;
+use super::{LIST_BYTES_MAX, TalosClient, machine_client, sanitize_detail, single_message, wire};
 
-/// An answer counts for the time of three questions.
-const COUNTS_FOR: Duration = Duration::from_secs(15 * 60);
+/// A response stays valid for three request intervals.
+const FILESYSTEMS_TTL: Duration = Duration::from_secs(15 * 60);
 /// At most this many filesystems of one machine are kept.
 const FILESYSTEMS_MAX: usize = 16;
-/// The volumes of pods are below this folder. They may be full, and there are many bind mounts.
-const OF_PODS: &str = "/var/lib/kubelet/";
+/// Pod volumes are mounted under this directory. They may be full, and there are many bind mounts.
+const POD_VOLUMES_DIR: &str = "/var/lib/kubelet/";
 
-impl Talos {
-    /// The filesystems on the machine's own disks, as it listed them last; empty if that was too long ago. Asks anew if
-    /// it is time, and waits at most this long for the answer.
-    pub(super) async fn filesystems(&self, link: Link, within: Duration) -> Vec<FilesystemUsage> {
-        let hanging = Arc::clone(&self.hanging);
-        // It keeps an answer that comes late, too.
-        let question = async move {
-            let answer = machine(link).max_decoding_message_size(LIST_BYTES_MAX).mounts(wire::Empty {}).await?;
-            if let Ok(mounts) = only(answer.into_inner().messages, |mounts| mounts.metadata.as_ref()) {
-                hanging.filesystems.keep(Instant::now(), filesystems(mounts.stats));
+impl TalosClient {
+    /// Returns the most recently listed filesystems on the machine's own disks, or none if that list has expired.
+    /// Refreshes the list when it is due, waiting up to `timeout`.
+    pub(super) async fn filesystems(&self, transport: TalosTransport, timeout: Duration) -> Vec<FilesystemUsage> {
+        let hung_calls = Arc::clone(&self.hung_calls);
+        // A late response is cached too.
+        let request = async move {
+            let response =
+                machine_client(transport).max_decoding_message_size(LIST_BYTES_MAX).mounts(wire::Empty {}).await?;
+            if let Ok(mounts) = single_message(response.into_inner().messages, |mounts| mounts.metadata.as_ref()) {
+                hung_calls.filesystems.insert(Instant::now(), disk_filesystems(mounts.stats));
             }
             Ok(())
         };
-        self.hanging.ask(Call::Mounts, within, question).await;
-        self.hanging.filesystems.within(COUNTS_FOR).unwrap_or_default()
+        self.hung_calls.try_call(HangProneCall::Mounts, timeout, request).await;
+        self.hung_calls.filesystems.get(FILESYSTEMS_TTL).unwrap_or_default()
     }
 }
 
-/// The filesystems on the machine's own disks, each once. Talos's own image is a loop device that is always full, and
-/// filesystems in memory are not on a disk.
-fn filesystems(mounts: Vec<wire::MountStat>) -> Vec<FilesystemUsage> {
-    let mut kept: Vec<(String, FilesystemUsage)> = Vec::new();
+/// Returns the filesystems on the machine's own disks, without duplicates. Skips in-memory filesystems and Talos's own
+/// image, a loop device that is always full.
+fn disk_filesystems(mounts: Vec<wire::MountStat>) -> Vec<FilesystemUsage> {
+    let mut by_device: Vec<(String, FilesystemUsage)> = Vec::new();
     for mount in mounts {
-        let disk = mount.filesystem.strip_prefix("/dev/").is_some_and(|name| !name.starts_with("loop"));
-        let known = kept.iter().any(|(device, _)| *device == mount.filesystem);
-        if !disk || known || mount.size == 0 || mount.mounted_on.starts_with(OF_PODS) || kept.len() >= FILESYSTEMS_MAX {
+        let is_disk = mount.filesystem.strip_prefix("/dev/").is_some_and(|name| !name.starts_with("loop"));
+        let is_duplicate = by_device.iter().any(|(device, _)| *device == mount.filesystem);
+        if !is_disk
+            || is_duplicate
+            || mount.size == 0
+            || mount.mounted_on.starts_with(POD_VOLUMES_DIR)
+            || by_device.len() >= FILESYSTEMS_MAX
+        {
             continue;
         }
-        let own = FilesystemUsage {
-            mounted_on: detail(&mount.mounted_on),
+        let filesystem = FilesystemUsage {
+            mounted_on: sanitize_detail(&mount.mounted_on),
             size_bytes: mount.size,
             available_bytes: mount.available,
         };
-        kept.push((mount.filesystem, own));
+        by_device.push((mount.filesystem, filesystem));
     }
-    kept.into_iter().map(|(_, filesystem)| filesystem).collect()
+    by_device.into_iter().map(|(_, filesystem)| filesystem).collect()
 }
 
 #[cfg(test)]
@@ -60,14 +66,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_all_mounts_the_machines_own_disks_are_kept_once_each() {
+    fn keeps_each_local_disk_once() {
         let mount = |filesystem: &str, mounted_on: &str, size| wire::MountStat {
             filesystem: filesystem.to_owned(),
             size,
             available: 7,
             mounted_on: mounted_on.to_owned(),
         };
-        let told = [
+        let mounts = [
             mount("/dev/loop0", "/", 50),
             mount("tmpfs", "/run", 50),
             mount("/dev/sda5", "/system/state", 90),
@@ -76,14 +82,14 @@ mod tests {
             mount("/dev/rbd0", "/var/lib/kubelet/pods/x/volumes/y", 100),
             mount("/dev/sr0", "/mnt", 0),
         ];
-        let kept = filesystems(told.to_vec());
+        let filesystems = disk_filesystems(mounts.to_vec());
         let expected = |mounted_on: &str, size_bytes| FilesystemUsage {
             mounted_on: mounted_on.to_owned(),
             size_bytes,
             available_bytes: 7,
         };
-        assert_eq!(kept, [expected("/system/state", 90), expected("/var", 100)]);
-        let many = (0..1_000).map(|at| mount(&format!("/dev/sd{at}"), "/x", 1)).collect();
-        assert_eq!(filesystems(many).len(), FILESYSTEMS_MAX);
+        assert_eq!(filesystems, [expected("/system/state", 90), expected("/var", 100)]);
+        let many = (0..1_000).map(|index| mount(&format!("/dev/sd{index}"), "/x", 1)).collect();
+        assert_eq!(disk_filesystems(many).len(), FILESYSTEMS_MAX);
     }
 }

@@ -1,42 +1,42 @@
-//! Whether etcd has a quorum, asked through Talos. Without a certificate for etcd nothing else shows it.
+//! Checks etcd quorum through Talos. Without an etcd client certificate, this is the only way to check it.
 
 use std::time::Duration;
 
 use defib_engine::observation::UnknownCause;
 
-use super::{Talos, Trouble, detail, only, wire};
+use super::{ProbeError, TalosClient, sanitize_detail, single_message, wire};
 
-impl Talos {
-    /// Shows that, at some moment of this call, a majority of etcd's voters follows a leader that exchanges messages
-    /// with the member on this machine. From 3.5 on etcd lists its members only then. A status does not show this. With
-    /// a single voter the list only shows that the voter is alive. A failure or a timeout shows nothing.
+impl TalosClient {
+    /// Proves that, at some point during this call, a majority of etcd's voters followed a leader that is in contact
+    /// with this machine's member. Since 3.5, etcd lists its members only in that case; a status request does not prove
+    /// it. With a single voter, the list proves only that the voter is alive. A failure or a timeout proves nothing.
     ///
     /// # Errors
-    /// [`Trouble`]. An older etcd lists its members from its own store. That is reported as a problem on our side,
-    /// because defib has no way to ask it.
-    pub async fn etcd_quorum(&self, deadline: Duration) -> Result<(), Trouble> {
+    /// [`ProbeError`]. An older etcd lists its members from its local store. That is reported as a local error, because
+    /// defib has no way to check its quorum.
+    pub async fn check_etcd_quorum(&self, timeout: Duration) -> Result<(), ProbeError> {
         let (list, status) = self
-            .ask(deadline, |machine| async move {
-                let (mut one, mut other) = (machine.clone(), machine);
+            .query(timeout, |machine| async move {
+                let (mut list_client, mut status_client) = (machine.clone(), machine);
                 let request = wire::EtcdMemberListRequest { query_local: true };
                 let (list, status) =
-                    tokio::try_join!(one.etcd_member_list(request), other.etcd_status(wire::Empty {}))?;
+                    tokio::try_join!(list_client.etcd_member_list(request), status_client.etcd_status(wire::Empty {}))?;
                 Ok((list.into_inner().messages, status.into_inner().messages))
             })
             .await?;
-        only(list, |message| message.metadata.as_ref())?;
-        let status = only(status, |message| message.metadata.as_ref())?.member_status.unwrap_or_default();
-        if asks_its_leader(&status.protocol_version) {
+        single_message(list, |message| message.metadata.as_ref())?;
+        let status = single_message(status, |message| message.metadata.as_ref())?.member_status.unwrap_or_default();
+        if has_linearizable_member_list(&status.protocol_version) {
             return Ok(());
         }
-        let version = detail(&status.protocol_version);
-        let why = format!("etcd {version:?} tells through Talos who is in it without asking its leader");
-        Err(Trouble::Unknown(UnknownCause::LocalError(why)))
+        let version = sanitize_detail(&status.protocol_version);
+        let reason = format!("etcd {version:?} tells through Talos who is in it without asking its leader");
+        Err(ProbeError::Unknown(UnknownCause::LocalError(reason)))
     }
 }
 
-/// Whether an etcd of this version lists its members only if its leader confirms that it leads: from 3.5 on.
-fn asks_its_leader(version: &str) -> bool {
+/// Returns whether this etcd version (3.5 or later) confirms leadership before it lists its members.
+fn has_linearizable_member_list(version: &str) -> bool {
     let mut numbers = version.split('.').map(str::parse::<u32>);
     matches!((numbers.next(), numbers.next()), (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= (3, 5))
 }
@@ -46,12 +46,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_etcd_before_3_5_answers_without_its_leader_and_so_may_one_that_does_not_say() {
+    fn member_list_is_not_linearizable_before_3_5_or_for_unknown_version() {
         for version in ["3.5.0", "3.6.16", "3.10.1", "4.0.0"] {
-            assert!(asks_its_leader(version), "{version}");
+            assert!(has_linearizable_member_list(version), "{version}");
         }
         for version in ["3.4.27", "2.3.8", "", "3", "three.five"] {
-            assert!(!asks_its_leader(version), "{version}");
+            assert!(!has_linearizable_member_list(version), "{version}");
         }
     }
 }

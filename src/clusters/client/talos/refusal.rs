@@ -1,20 +1,20 @@
-//! Which answers of Talos mean that it refused a request and changed nothing.
+//! Recognizes the Talos errors that mean a request was rejected and nothing changed.
 //!
-//! All plain errors of Talos have the code *Unknown*, a refusal as well as a failure halfway. Only the text
-//! distinguishes them. These are the texts of Talos 1.11 to 1.13 for the calls that change something (`system.go`,
-//! `v1alpha1_server.go`). Any other text proves nothing: a restart is a stop and a start, and may have failed between
-//! the two.
+//! All plain Talos errors have the code *Unknown*, whether the request was rejected or failed halfway. Only the message
+//! distinguishes them. These are the messages of Talos 1.11 to 1.13 for mutating calls (`system.go`,
+//! `v1alpha1_server.go`). Any other message proves nothing: a restart is a stop and a start, and may have failed
+//! between the two.
 
 use defib_engine::observation::{ProbeFailure, UnknownCause};
 use tonic::Code;
 
-use crate::client::Trouble;
+use crate::client::ProbeError;
 
-/// Codes about the request itself.
-const CODES: [Code; 4] = [Code::InvalidArgument, Code::NotFound, Code::FailedPrecondition, Code::Unimplemented];
+/// Status codes that reject the request itself.
+const REFUSAL_CODES: [Code; 4] = [Code::InvalidArgument, Code::NotFound, Code::FailedPrecondition, Code::Unimplemented];
 
-/// How the text of a refusal begins and ends. A name is in between.
-const TEXTS: [(&str, &str); 9] = [
+/// The prefix and suffix of each refusal message. A name comes between them.
+const REFUSAL_MESSAGES: [(&str, &str); 9] = [
     ("service \"", "\" not defined"),
     ("service \"", "\" doesn't support start operation via API"),
     ("service \"", "\" doesn't support stop operation via API"),
@@ -26,15 +26,15 @@ const TEXTS: [(&str, &str); 9] = [
     ("reset failed: invalid input", ""),
 ];
 
-/// Talos refused the request, and nothing was done.
-pub(super) fn is_refusal(trouble: &Trouble) -> bool {
-    match trouble {
-        Trouble::Failed(ProbeFailure::Status { code, detail }) => {
-            let is = |one: &Code| i32::from(*one) == i32::from(*code);
-            let says = |(begins, ends): &(&str, &str)| detail.starts_with(begins) && detail.ends_with(ends);
-            CODES.iter().any(is) || (is(&Code::Unknown) && TEXTS.iter().any(says))
+/// Returns whether Talos refused the request without doing anything.
+pub(super) fn is_refusal(error: &ProbeError) -> bool {
+    match error {
+        ProbeError::Failed(ProbeFailure::Status { code, detail }) => {
+            let has_code = |expected: &Code| i32::from(*expected) == i32::from(*code);
+            let has_message = |(prefix, suffix): &(&str, &str)| detail.starts_with(prefix) && detail.ends_with(suffix);
+            REFUSAL_CODES.iter().any(has_code) || (has_code(&Code::Unknown) && REFUSAL_MESSAGES.iter().any(has_message))
         }
-        Trouble::Unknown(UnknownCause::Unauthorized(_)) => true,
+        ProbeError::Unknown(UnknownCause::Unauthorized(_)) => true,
         _ => false,
     }
 }
@@ -42,11 +42,11 @@ pub(super) fn is_refusal(trouble: &Trouble) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::channel::said;
+    use crate::client::channel::classify_code;
 
     #[test]
-    fn only_what_talos_says_before_it_begins_is_a_refusal() {
-        let refused = |text: &str| is_refusal(&said(Code::Unknown, text));
+    fn only_errors_raised_before_any_change_are_refusals() {
+        let refused = |text: &str| is_refusal(&classify_code(Code::Unknown, text));
         for text in [
             "service \"kubelett\" not defined",
             "service \"etcd\" doesn't support restart operation via API",
@@ -61,8 +61,11 @@ mod tests {
         for text in ["context canceled", "context deadline exceeded", "locked", "service \"kubelet\" not defined yet"] {
             assert!(!refused(text), "{text}");
         }
-        assert!(is_refusal(&said(Code::PermissionDenied, "not authorized")));
-        assert!(is_refusal(&said(Code::FailedPrecondition, "method is not supported in container mode")));
-        assert!(!is_refusal(&said(Code::Unavailable, "service \"kubelet\" not defined")), "somebody on the way spoke");
+        assert!(is_refusal(&classify_code(Code::PermissionDenied, "not authorized")));
+        assert!(is_refusal(&classify_code(Code::FailedPrecondition, "method is not supported in container mode")));
+        assert!(
+            !is_refusal(&classify_code(Code::Unavailable, "service \"kubelet\" not defined")),
+            "somebody on the way spoke"
+        );
     }
 }

@@ -1,9 +1,9 @@
-//! Single resources of a machine's state, through Talos's COSI API. defib reads them by name and never writes them.
+//! Reads single resources of a machine's state by ID, through Talos's COSI API. defib never writes them.
 //!
-//! A resource has a namespace, a type, an id, and a message as its content. [`Resource`] gives these for each resource
-//! that defib reads. [`ReadError`] distinguishes why there is no resource, because each reason means something else:
-//! the resource does not exist, defib may not read it or this Talos does not know it, or the machine did not answer.
-//! Any role may read these resources.
+//! A resource has a namespace, a type, an ID and a protobuf spec. [`CosiResource`] defines these for each resource that
+//! defib reads. [`ResourceReadError`] distinguishes the reasons for a missing resource: it does not exist, defib may
+//! not read it or this Talos version does not know its type, or the machine did not respond. Any role may read these
+//! resources.
 
 use std::time::Duration;
 
@@ -11,171 +11,177 @@ use defib_engine::observation::{ProbeFailure, UnknownCause};
 use prost::Message;
 use tonic::{Code, Status};
 
-use super::link::Link;
+use super::transport::TalosTransport;
 use super::wire::state::GetRequest;
 use super::wire::state::state_client::StateClient;
 pub use super::wire::state::{
     HostnameStatus, LocalMember, MachineStage, MachineStatus, NodeAddresses, ServiceStatus, SystemInformation,
     VolumeStatus,
 };
-use super::{Talos, Trouble, detail};
-use crate::client::channel::of_status;
+use super::{ProbeError, TalosClient, sanitize_detail};
+use crate::client::channel::classify_status;
 
-/// The limit of a resource; those named here take less than a tenth of it.
+/// Maximum size of a resource. The ones used here take less than a tenth of it.
 const RESOURCE_BYTES_MAX: usize = 256 * 1024;
 
-/// A kind of resource: where Talos keeps it, and the format of its content.
-pub trait Resource: Message + Default {
-    /// Its namespace.
+/// A COSI resource type, implemented by the protobuf message of its spec.
+pub trait CosiResource: Message + Default {
+    /// The COSI namespace.
     const NAMESPACE: &'static str;
-    /// Its type, as Talos spells it.
+    /// The type name, as Talos spells it.
     const TYPE: &'static str;
 }
 
-/// The only one is called `machine`.
-impl Resource for MachineStatus {
+/// A singleton with the ID `machine`.
+impl CosiResource for MachineStatus {
     const NAMESPACE: &'static str = "runtime";
     const TYPE: &'static str = "MachineStatuses.runtime.talos.dev";
 }
 
-/// The only one is called `hostname`.
-impl Resource for HostnameStatus {
+/// A singleton with the ID `hostname`.
+impl CosiResource for HostnameStatus {
     const NAMESPACE: &'static str = "network";
     const TYPE: &'static str = "HostnameStatuses.net.talos.dev";
 }
 
-/// The one called `current` has every address that the machine has now.
-impl Resource for NodeAddresses {
+/// The resource with the ID `current` lists all of the machine's current addresses.
+impl CosiResource for NodeAddresses {
     const NAMESPACE: &'static str = "network";
     const TYPE: &'static str = "NodeAddresses.net.talos.dev";
 }
 
-/// The only one is called `local`. It exists only while Talos finds its etcd healthy.
-impl Resource for LocalMember {
+/// A singleton with the ID `local`. It exists only while Talos considers its etcd healthy.
+impl CosiResource for LocalMember {
     const NAMESPACE: &'static str = "etcd";
     const TYPE: &'static str = "EtcdMembers.etcd.talos.dev";
 }
 
 /// One for each service that was ever started, by the service's id.
-impl Resource for ServiceStatus {
+impl CosiResource for ServiceStatus {
     const NAMESPACE: &'static str = "runtime";
     const TYPE: &'static str = "Services.v1alpha1.talos.dev";
 }
 
-/// The only one is called `systeminformation`.
-impl Resource for SystemInformation {
+/// A singleton with the ID `systeminformation`.
+impl CosiResource for SystemInformation {
     const NAMESPACE: &'static str = "hardware";
     const TYPE: &'static str = "SystemInformations.hardware.talos.dev";
 }
 
 /// One for each volume: `EPHEMERAL`, `ETCD`, …
-impl Resource for VolumeStatus {
+impl CosiResource for VolumeStatus {
     const NAMESPACE: &'static str = "runtime";
     const TYPE: &'static str = "VolumeStatuses.block.talos.dev";
 }
 
 /// Why a resource was not read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReadError {
+pub enum ResourceReadError {
     /// The machine answered, and has no such resource now.
     #[error("Talos keeps no such resource: {0}")]
     Absent(String),
-    /// Our role may not read it, or this Talos does not know its type. Both have the same code.
+    /// defib's role may not read the resource, or this Talos version does not know its type. Both have the same code.
     #[error("Talos does not let us read it: {0}")]
     Denied(String),
-    /// The server does not offer the machine's state at all.
+    /// The server does not implement the COSI state API.
     #[error("Talos offers no state to read: {0}")]
-    NotOffered(String),
-    /// There is no answer, or it cannot be read.
+    Unimplemented(String),
+    /// There was no response, or it could not be decoded.
     #[error("{0}")]
-    Trouble(Trouble),
+    Probe(ProbeError),
 }
 
-impl From<Trouble> for ReadError {
-    fn from(trouble: Trouble) -> ReadError {
-        const ABSENT: i32 = Code::NotFound as i32;
-        const NOT_OFFERED: i32 = Code::Unimplemented as i32;
-        match trouble {
-            Trouble::Unknown(UnknownCause::Unauthorized(text)) => ReadError::Denied(text),
-            Trouble::Failed(ProbeFailure::Status { code, detail }) if i32::from(code) == ABSENT => {
-                ReadError::Absent(detail)
+impl From<ProbeError> for ResourceReadError {
+    fn from(error: ProbeError) -> ResourceReadError {
+        const NOT_FOUND: i32 = Code::NotFound as i32;
+        const UNIMPLEMENTED: i32 = Code::Unimplemented as i32;
+        match error {
+            ProbeError::Unknown(UnknownCause::Unauthorized(text)) => ResourceReadError::Denied(text),
+            ProbeError::Failed(ProbeFailure::Status { code, detail }) if i32::from(code) == NOT_FOUND => {
+                ResourceReadError::Absent(detail)
             }
-            Trouble::Failed(ProbeFailure::Status { code, detail }) if i32::from(code) == NOT_OFFERED => {
-                ReadError::NotOffered(detail)
+            ProbeError::Failed(ProbeFailure::Status { code, detail }) if i32::from(code) == UNIMPLEMENTED => {
+                ResourceReadError::Unimplemented(detail)
             }
-            trouble => ReadError::Trouble(trouble),
+            error => ResourceReadError::Probe(error),
         }
     }
 }
 
-impl From<ReadError> for Trouble {
-    fn from(error: ReadError) -> Trouble {
+impl From<ResourceReadError> for ProbeError {
+    fn from(error: ResourceReadError) -> ProbeError {
         let status =
             |code: Code, detail| ProbeFailure::Status { code: u16::try_from(code as i32).unwrap_or(u16::MAX), detail };
         match error {
-            ReadError::Absent(text) => status(Code::NotFound, text).into(),
-            ReadError::NotOffered(text) => status(Code::Unimplemented, text).into(),
-            ReadError::Denied(text) => Trouble::Unknown(UnknownCause::Unauthorized(text)),
-            ReadError::Trouble(trouble) => trouble,
+            ResourceReadError::Absent(text) => status(Code::NotFound, text).into(),
+            ResourceReadError::Unimplemented(text) => status(Code::Unimplemented, text).into(),
+            ResourceReadError::Denied(text) => ProbeError::Unknown(UnknownCause::Unauthorized(text)),
+            ResourceReadError::Probe(error) => error,
         }
     }
 }
 
-impl Talos {
-    /// The machine's current resource with this id.
+impl TalosClient {
+    /// Reads the machine's current resource with this ID.
     ///
     /// # Errors
-    /// [`ReadError`].
-    pub async fn resource<R: Resource>(&self, id: &str, deadline: Duration) -> Result<R, ReadError> {
-        read(self.over_link(deadline, |link| content::<R>(link, id)).await?)
+    /// [`ResourceReadError`].
+    pub async fn read_resource<R: CosiResource>(&self, id: &str, timeout: Duration) -> Result<R, ResourceReadError> {
+        decode_spec(self.query_transport(timeout, |transport| fetch_spec::<R>(transport, id)).await?)
     }
 
-    /// The machine's stage, in Talos's own words, such as `running` or `shutting down`.
+    /// Returns the machine's stage as Talos names it, such as `running` or `shutting down`.
     ///
     /// # Errors
-    /// [`ReadError`].
-    pub async fn stage(&self, deadline: Duration) -> Result<String, ReadError> {
-        self.resource::<MachineStatus>("machine", deadline).await.map(|status| stage(status.stage))
+    /// [`ResourceReadError`].
+    pub async fn stage(&self, timeout: Duration) -> Result<String, ResourceReadError> {
+        self.read_resource::<MachineStatus>("machine", timeout).await.map(|status| stage_name(status.stage))
     }
 
-    /// The UUID that the firmware gives the machine, in lower case. A hypervisor identifies its virtual machine by it.
+    /// Returns the machine's firmware UUID in lower case. Hypervisors identify their virtual machines by it.
     ///
     /// # Errors
-    /// [`ReadError`].
-    pub async fn system_uuid(&self, deadline: Duration) -> Result<String, ReadError> {
-        let system = self.resource::<SystemInformation>(SYSTEM, deadline).await?;
+    /// [`ResourceReadError`].
+    pub async fn system_uuid(&self, timeout: Duration) -> Result<String, ResourceReadError> {
+        let system = self.read_resource::<SystemInformation>(SYSTEM_INFO_ID, timeout).await?;
         Ok(system.uuid.to_ascii_lowercase())
     }
 }
 
 /// The id of the only [`SystemInformation`].
-pub(super) const SYSTEM: &str = "systeminformation";
+pub(super) const SYSTEM_INFO_ID: &str = "systeminformation";
 
-/// Asks for the content of a resource. None if the answer has no content.
-pub(super) async fn content<R: Resource>(link: Link, id: &str) -> Result<Option<Vec<u8>>, Status> {
-    let mut client = StateClient::new(link).max_decoding_message_size(RESOURCE_BYTES_MAX);
+/// Fetches the encoded spec of a resource. Returns `None` if the response has no spec.
+pub(super) async fn fetch_spec<R: CosiResource>(
+    transport: TalosTransport,
+    id: &str,
+) -> Result<Option<Vec<u8>>, Status> {
+    let mut client = StateClient::new(transport).max_decoding_message_size(RESOURCE_BYTES_MAX);
     let request = GetRequest { namespace: R::NAMESPACE.to_owned(), r#type: R::TYPE.to_owned(), id: id.to_owned() };
     let resource = client.get(request).await?.into_inner().resource;
     Ok(resource.and_then(|resource| resource.spec).map(|spec| spec.proto_spec))
 }
 
-/// Reads the answer to such a request.
-pub(super) fn told<R: Resource>(answer: Result<Option<Vec<u8>>, Status>) -> Result<R, ReadError> {
-    read(answer.map_err(|status| of_status(&status))?)
+/// Decodes the result of `fetch_spec`.
+pub(super) fn decode_response<R: CosiResource>(
+    response: Result<Option<Vec<u8>>, Status>,
+) -> Result<R, ResourceReadError> {
+    decode_spec(response.map_err(|status| classify_status(&status))?)
 }
 
-fn read<R: Resource>(content: Option<Vec<u8>>) -> Result<R, ReadError> {
-    // A message whose fields all have their defaults is written as no bytes at all. It exists all the same.
-    let Some(content) = content else {
-        return Err(ReadError::Trouble(ProbeFailure::Protocol(format!("{} without content", R::TYPE)).into()));
+fn decode_spec<R: CosiResource>(spec: Option<Vec<u8>>) -> Result<R, ResourceReadError> {
+    // A message with only default values is encoded as zero bytes, but it still exists.
+    let Some(spec) = spec else {
+        return Err(ResourceReadError::Probe(ProbeFailure::Protocol(format!("{} without content", R::TYPE)).into()));
     };
-    let garbage = |error: prost::DecodeError| ProbeFailure::Malformed(detail(&format!("{}: {error}", R::TYPE)));
-    R::decode(&content[..]).map_err(|error| ReadError::Trouble(garbage(error).into()))
+    let garbage =
+        |error: prost::DecodeError| ProbeFailure::Malformed(sanitize_detail(&format!("{}: {error}", R::TYPE)));
+    R::decode(&spec[..]).map_err(|error| ResourceReadError::Probe(garbage(error).into()))
 }
 
-/// Talos's word for a stage. A later Talos may have stages that defib does not know.
-fn stage(number: i32) -> String {
-    let word = match MachineStage::try_from(number) {
+/// Returns Talos's name for a stage. Newer Talos versions may have stages that defib does not know.
+fn stage_name(number: i32) -> String {
+    let name = match MachineStage::try_from(number) {
         Ok(MachineStage::Unknown) => "unknown",
         Ok(MachineStage::Booting) => "booting",
         Ok(MachineStage::Installing) => "installing",
@@ -187,67 +193,72 @@ fn stage(number: i32) -> String {
         Ok(MachineStage::Upgrading) => "upgrading",
         Err(_) => return format!("number {number}"),
     };
-    word.to_owned()
+    name.to_owned()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::said;
+    use super::super::classify_code;
     use super::*;
 
-    /// Bytes in hexadecimal, as Talos 1.13.9's own code wrote them.
-    fn written<R: Resource>(hex: &str) -> R {
+    /// Decodes hexadecimal bytes that Talos 1.13.9 produced.
+    fn decode_hex<R: CosiResource>(hex: &str) -> R {
         let digits: Vec<u8> = hex.chars().map(|digit| u8::try_from(digit.to_digit(16).unwrap()).unwrap()).collect();
-        read(Some(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())).unwrap()
+        decode_spec(Some(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())).unwrap()
     }
 
     #[test]
-    fn what_talos_wrote_is_read() {
+    fn decodes_resources_encoded_by_talos() {
         let status: MachineStatus =
-            written("0804122612240a096e6f6465526561647912176e6f6465202263703122206973206e6f74207265616479");
+            decode_hex("0804122612240a096e6f6465526561647912176e6f6465202263703122206973206e6f74207265616479");
         let conditions = &status.status.as_ref().unwrap().unmet_conditions;
-        assert_eq!(stage(status.stage), "running");
+        assert_eq!(stage_name(status.stage), "running");
         assert_eq!((&conditions[0].name[..], &conditions[0].reason[..]), ("nodeReady", "node \"cp1\" is not ready"));
-        let member: LocalMember = written("0a1030303030303030303532633064336339");
+        let member: LocalMember = decode_hex("0a1030303030303030303532633064336339");
         assert_eq!(u64::from_str_radix(&member.member_id, 16), Ok(0x52c0_d3c9));
-        let kubelet: ServiceStatus = written("08011001");
+        let kubelet: ServiceStatus = decode_hex("08011001");
         assert_eq!((kubelet.running, kubelet.healthy, kubelet.unknown), (true, true, false));
     }
 
     #[test]
-    fn a_stage_of_a_later_talos_is_none_that_we_know() {
-        let words: Vec<String> = (0..=9).map(stage).collect();
+    fn unknown_stage_is_named_by_number() {
+        let names: Vec<String> = (0..=9).map(stage_name).collect();
         let known = ["unknown", "booting", "installing", "maintenance", "running", "rebooting", "shutting down"];
-        assert_eq!(words[..7], known);
-        assert_eq!(words[7..], ["resetting", "upgrading", "number 9"]);
+        assert_eq!(names[..7], known);
+        assert_eq!(names[7..], ["resetting", "upgrading", "number 9"]);
     }
 
     #[test]
-    fn what_came_instead_is_told_apart_and_keeps_its_meaning_as_an_observation() {
+    fn read_errors_are_classified_and_round_trip() {
         let cases = [
             (Code::NotFound, r#"resource MachineStatuses.runtime.talos.dev(runtime/machine@undefined) doesn't exist"#),
             (Code::PermissionDenied, r#"resource type "X" is not supported"#),
             (Code::Unimplemented, "unknown service cosi.resource.State"),
             (Code::Unavailable, "error reading from server: EOF"),
         ];
-        let errors = cases.map(|(code, text)| ReadError::from(said(code, text)));
+        let errors = cases.map(|(code, text)| ResourceReadError::from(classify_code(code, text)));
         assert!(matches!(
             &errors,
-            [ReadError::Absent(_), ReadError::Denied(_), ReadError::NotOffered(_), ReadError::Trouble(_)]
+            [
+                ResourceReadError::Absent(_),
+                ResourceReadError::Denied(_),
+                ResourceReadError::Unimplemented(_),
+                ResourceReadError::Probe(_)
+            ]
         ));
         for (error, (code, text)) in errors.into_iter().zip(cases) {
-            assert_eq!(Trouble::from(error), said(code, text));
+            assert_eq!(ProbeError::from(error), classify_code(code, text));
         }
     }
 
     #[test]
-    fn an_answer_without_content_is_none_and_one_of_defaults_is() {
+    fn missing_spec_is_an_error_but_empty_spec_is_valid() {
         assert!(matches!(
-            read::<ServiceStatus>(None),
-            Err(ReadError::Trouble(Trouble::Failed(ProbeFailure::Protocol(_))))
+            decode_spec::<ServiceStatus>(None),
+            Err(ResourceReadError::Probe(ProbeError::Failed(ProbeFailure::Protocol(_))))
         ));
-        assert_eq!(read::<ServiceStatus>(Some(Vec::new())), Ok(ServiceStatus::default()));
-        let cut = read::<LocalMember>(Some(vec![0x0a, 0x10, 0x30]));
-        assert!(matches!(cut, Err(ReadError::Trouble(Trouble::Failed(ProbeFailure::Malformed(_))))));
+        assert_eq!(decode_spec::<ServiceStatus>(Some(Vec::new())), Ok(ServiceStatus::default()));
+        let truncated = decode_spec::<LocalMember>(Some(vec![0x0a, 0x10, 0x30]));
+        assert!(matches!(truncated, Err(ResourceReadError::Probe(ProbeError::Failed(ProbeFailure::Malformed(_))))));
     }
 }

@@ -1,30 +1,30 @@
-//! Messages in the wire format, written by hand from the field numbers; and failures inside OK replies.
+//! Tests the wire format with messages built from field numbers, and failures inside OK replies.
 
 use defib_engine::observation::UnknownCause;
 use prost::Message;
 
 use super::*;
 
-/// A field of bytes: key (number and wire type 2), length, content. Short enough for one byte each.
-fn field(number: u8, content: &[u8]) -> Vec<u8> {
+/// Encodes a length-delimited field (wire type 2). The key and the length must fit in one byte each.
+fn len_field(number: u8, content: &[u8]) -> Vec<u8> {
     [&[number << 3 | 2, u8::try_from(content.len()).unwrap()], content].concat()
 }
 
-/// A field of a small number.
+/// Encodes a one-byte varint field.
 fn number(number: u8, value: u8) -> Vec<u8> {
     vec![number << 3, value]
 }
 
-fn read<T: Message + Default>(bytes: &[u8]) -> T {
+fn decode<T: Message + Default>(bytes: &[u8]) -> T {
     T::decode(bytes).unwrap()
 }
 
 #[test]
-fn requests_have_their_numbers() {
+fn requests_use_expected_field_numbers() {
     let restart = wire::ServiceRestartRequest { id: "kubelet".to_owned() };
-    assert_eq!(restart.encode_to_vec(), field(1, b"kubelet"));
+    assert_eq!(restart.encode_to_vec(), len_field(1, b"kubelet"));
     let containers = wire::ContainersRequest { namespace: "k8s.io".to_owned(), driver: 1 };
-    assert_eq!(containers.encode_to_vec(), [field(1, b"k8s.io"), number(2, 1)].concat());
+    assert_eq!(containers.encode_to_vec(), [len_field(1, b"k8s.io"), number(2, 1)].concat());
     let logs = wire::LogsRequest {
         namespace: "system".to_owned(),
         id: "kubelet".to_owned(),
@@ -32,25 +32,29 @@ fn requests_have_their_numbers() {
         follow: false,
         tail_lines: 40,
     };
-    assert_eq!(logs.encode_to_vec(), [field(1, b"system"), field(2, b"kubelet"), number(5, 40)].concat());
+    assert_eq!(logs.encode_to_vec(), [len_field(1, b"system"), len_field(2, b"kubelet"), number(5, 40)].concat());
     assert_eq!(wire::EtcdMemberListRequest { query_local: true }.encode_to_vec(), number(1, 1));
-    assert_eq!(wire::ServiceStartRequest { id: "x".to_owned() }.encode_to_vec(), field(1, b"x"));
-    assert_eq!(wire::ServiceStopRequest { id: "x".to_owned() }.encode_to_vec(), field(1, b"x"));
+    assert_eq!(wire::ServiceStartRequest { id: "x".to_owned() }.encode_to_vec(), len_field(1, b"x"));
+    assert_eq!(wire::ServiceStopRequest { id: "x".to_owned() }.encode_to_vec(), len_field(1, b"x"));
     assert_eq!(wire::RebootRequest { mode: 1 }.encode_to_vec(), number(1, 1));
     assert!(wire::Empty {}.encode_to_vec().is_empty());
 }
 
 #[test]
 fn services_and_version_are_read() {
-    let health = [number(2, 1), field(3, b"fine"), field(4, &number(1, 9))].concat();
-    let events = field(1, &[field(1, b"Started"), field(2, b"Running"), field(3, &number(1, 9))].concat());
-    let kubelet = [field(1, b"kubelet"), field(2, b"Running"), field(3, &events), field(4, &health)].concat();
-    let etcd = [field(1, b"etcd"), field(2, b"Preparing"), field(4, &number(1, 1))].concat();
+    let health = [number(2, 1), len_field(3, b"fine"), len_field(4, &number(1, 9))].concat();
+    let events =
+        len_field(1, &[len_field(1, b"Started"), len_field(2, b"Running"), len_field(3, &number(1, 9))].concat());
+    let kubelet =
+        [len_field(1, b"kubelet"), len_field(2, b"Running"), len_field(3, &events), len_field(4, &health)].concat();
+    let etcd = [len_field(1, b"etcd"), len_field(2, b"Preparing"), len_field(4, &number(1, 1))].concat();
     // Field 15 is unknown to defib and is skipped.
-    let list = [field(1, &field(1, b"cp1")), field(2, &kubelet), field(2, &etcd), field(15, b"later")].concat();
-    let reply: wire::ServiceListResponse = read(&field(1, &list));
-    let list = only(reply.messages, |list| list.metadata.as_ref()).unwrap();
-    let services: Vec<TalosService> = list.services.into_iter().map(service).collect();
+    let list =
+        [len_field(1, &len_field(1, b"cp1")), len_field(2, &kubelet), len_field(2, &etcd), len_field(15, b"later")]
+            .concat();
+    let reply: wire::ServiceListResponse = decode(&len_field(1, &list));
+    let list = single_message(reply.messages, |list| list.metadata.as_ref()).unwrap();
+    let services: Vec<TalosService> = list.services.into_iter().map(parse_service).collect();
     assert_eq!(
         services,
         [
@@ -73,45 +77,47 @@ fn services_and_version_are_read() {
         ]
     );
     let version: wire::VersionResponse =
-        read(&field(1, &field(2, &[field(1, b"v1.13.2"), field(2, b"0a1b")].concat())));
+        decode(&len_field(1, &len_field(2, &[len_field(1, b"v1.13.2"), len_field(2, b"0a1b")].concat())));
     assert_eq!(version.messages[0].version.as_ref().unwrap().tag, "v1.13.2");
 }
 
 #[test]
-fn containers_are_read_and_have_their_pods_uid_from_its_sandbox() {
+fn containers_take_pod_uid_from_sandbox() {
     let row = |id: &[u8], status: &[u8], pod: &[u8], name: &[u8], internal_id: &[u8], uid: &[u8]| {
         let fields = [
-            field(1, b"k8s.io"),
-            field(2, id),
-            field(3, b"image"),
+            len_field(1, b"k8s.io"),
+            len_field(2, id),
+            len_field(3, b"image"),
             number(4, 42),
-            field(5, status),
-            field(6, pod),
-            field(7, name),
-            field(8, b"cni-1"),
-            field(9, internal_id),
+            len_field(5, status),
+            len_field(6, pod),
+            len_field(7, name),
+            len_field(8, b"cni-1"),
+            len_field(9, internal_id),
         ];
         // Talos leaves out empty fields.
-        let uid = if uid.is_empty() { Vec::new() } else { field(10, uid) };
+        let uid = if uid.is_empty() { Vec::new() } else { len_field(10, uid) };
         wire::ContainerInfo::decode([fields.concat(), uid].concat().as_slice()).unwrap()
     };
     let pod = b"kube-system/kube-apiserver-cp1";
-    let of_pod = |id: &[u8], status: &[u8], internal_id: &[u8]| {
+    let container_row = |id: &[u8], status: &[u8], internal_id: &[u8]| {
         row(&[pod, &b":kube-apiserver:"[..], id].concat(), status, pod, b"kube-apiserver", internal_id, b"")
     };
     let rows = vec![
         row(b"default/web", b"SANDBOX_READY", b"default/web", b"default/web", b"1", b"77"),
         row(pod, b"SANDBOX_READY", pod, pod, b"2", b"0123abcd"),
-        of_pod(b"0a0b", b"CONTAINER_EXITED", b"0a0b0c"),
-        of_pod(b"0d0e", b"CONTAINER_RUNNING", b"0d0e0f"),
+        container_row(b"0a0b", b"CONTAINER_EXITED", b"0a0b0c"),
+        container_row(b"0d0e", b"CONTAINER_RUNNING", b"0d0e0f"),
         // The same pod, listed by its name, after its manifest changed.
         row(pod, b"SANDBOX_READY", pod, pod, b"3", b"4567cdef"),
-        of_pod(b"1a1b", b"CONTAINER_RUNNING", b"1a1b1c"),
+        container_row(b"1a1b", b"CONTAINER_RUNNING", b"1a1b1c"),
     ];
-    let reply: wire::ContainersResponse = read(&field(1, &[field(1, b""), field(2, &field(5, b"x"))].concat()));
+    let reply: wire::ContainersResponse =
+        decode(&len_field(1, &[len_field(1, b""), len_field(2, &len_field(5, b"x"))].concat()));
     assert_eq!(reply.messages[0].containers[0].status, "x");
     assert_eq!((rows[0].pid, rows[0].image.as_str(), rows[0].namespace.as_str()), (42, "image", "k8s.io"));
-    let found: Vec<_> = containers(rows).into_iter().map(|one| (one.name, one.id, one.pod_uid, one.running)).collect();
+    let found: Vec<_> =
+        parse_containers(rows).into_iter().map(|entry| (entry.name, entry.id, entry.pod_uid, entry.running)).collect();
     let expected = [
         ("kube-system/kube-apiserver-cp1", "2", "0123abcd", true),
         ("kube-apiserver", "0a0b0c", "0123abcd", false),
@@ -126,21 +132,21 @@ fn containers_are_read_and_have_their_pods_uid_from_its_sandbox() {
 }
 
 #[test]
-fn the_rest_is_read() {
+fn decodes_etcd_log_and_restart_replies() {
     let status = [
-        field(1, b"3.6.16"),
+        len_field(1, b"3.6.16"),
         number(2, 20),
         number(3, 10),
         number(4, 7),
         number(5, 100),
         number(6, 3),
         number(7, 99),
-        field(8, b"etcdserver: no leader"),
+        len_field(8, b"etcdserver: no leader"),
         number(9, 1),
         number(10, 5),
-        field(11, b"3.6.0"),
+        len_field(11, b"3.6.0"),
     ];
-    let reply: wire::EtcdStatusResponse = read(&field(1, &field(2, &status.concat())));
+    let reply: wire::EtcdStatusResponse = decode(&len_field(1, &len_field(2, &status.concat())));
     let expected = wire::EtcdMemberStatus {
         protocol_version: "3.6.16".to_owned(),
         db_size: 20,
@@ -155,31 +161,34 @@ fn the_rest_is_read() {
         storage_version: "3.6.0".to_owned(),
     };
     assert_eq!(reply.messages[0].member_status, Some(expected));
-    let member = [number(2, 5), field(3, b"cp1"), field(4, b"peer"), field(5, b"client"), number(6, 1)].concat();
-    let reply: wire::EtcdMemberListResponse = read(&field(1, &[field(2, b"old"), field(3, &member)].concat()));
+    let member =
+        [number(2, 5), len_field(3, b"cp1"), len_field(4, b"peer"), len_field(5, b"client"), number(6, 1)].concat();
+    let reply: wire::EtcdMemberListResponse =
+        decode(&len_field(1, &[len_field(2, b"old"), len_field(3, &member)].concat()));
     let member = &reply.messages[0].members[0];
     assert_eq!((member.id, member.hostname.as_str(), member.is_learner), (5, "cp1", true));
     assert_eq!((&member.peer_urls[0][..], &member.client_urls[0][..]), ("peer", "client"));
-    let data: wire::Data = read(&field(2, b"line\n"));
+    let data: wire::Data = decode(&len_field(2, b"line\n"));
     assert_eq!(data.bytes, b"line\n");
-    let restart: wire::ServiceRestartResponse = read(&field(1, &field(2, b"restarted")));
+    let restart: wire::ServiceRestartResponse = decode(&len_field(1, &len_field(2, b"restarted")));
     assert_eq!(restart.messages[0].resp, "restarted");
 }
 
-/// A field of a double: wire type 1, eight bytes.
-fn double(number: u8, value: f64) -> Vec<u8> {
+/// Encodes a double field (wire type 1, eight bytes).
+fn double_field(number: u8, value: f64) -> Vec<u8> {
     [&[number << 3 | 1][..], &value.to_le_bytes()].concat()
 }
 
 #[test]
-fn figures_are_read() {
+fn decodes_machine_metrics() {
     let meminfo = [number(1, 100), number(2, 30), number(3, 60), vec![0xd0, 0x01, 1]].concat();
-    let reply: wire::MemoryResponse = read(&field(1, &[field(1, &field(1, b"cp1")), field(2, &meminfo)].concat()));
+    let reply: wire::MemoryResponse =
+        decode(&len_field(1, &[len_field(1, &len_field(1, b"cp1")), len_field(2, &meminfo)].concat()));
     assert_eq!(reply.messages[0].meminfo, Some(wire::MemInfo { memtotal: 100, memfree: 30, memavailable: 60 }));
 
-    let times: Vec<u8> = (1..=10).flat_map(|at| double(at, f64::from(at) + 0.5)).collect();
-    let stat = [number(2, 99), field(3, &times), number(7, 5), number(9, 3), number(10, 2)].concat();
-    let reply: wire::SystemStatResponse = read(&field(1, &stat));
+    let times: Vec<u8> = (1..=10).flat_map(|tag| double_field(tag, f64::from(tag) + 0.5)).collect();
+    let stat = [number(2, 99), len_field(3, &times), number(7, 5), number(9, 3), number(10, 2)].concat();
+    let reply: wire::SystemStatResponse = decode(&len_field(1, &stat));
     let stat = &reply.messages[0];
     let expected = wire::CpuStat {
         user: 1.5,
@@ -196,13 +205,14 @@ fn figures_are_read() {
         (99, Some(expected), 3, 2)
     );
 
-    let reply: wire::LoadAvgResponse = read(&field(1, &[double(2, 0.5), double(3, 0.25), double(4, 4.0)].concat()));
+    let reply: wire::LoadAvgResponse =
+        decode(&len_field(1, &[double_field(2, 0.5), double_field(3, 0.25), double_field(4, 4.0)].concat()));
     let load = &reply.messages[0];
     assert_eq!((load.load1, load.load5, load.load15), (0.5, 0.25, 4.0));
 
-    let counters: Vec<u8> = (2..=12).flat_map(|at| number(at, at * 2)).collect();
-    let disk = [field(1, b"sda"), counters].concat();
-    let reply: wire::DiskStatsResponse = read(&field(1, &[field(2, b""), field(3, &disk)].concat()));
+    let counters: Vec<u8> = (2..=12).flat_map(|tag| number(tag, tag * 2)).collect();
+    let disk = [len_field(1, b"sda"), counters].concat();
+    let reply: wire::DiskStatsResponse = decode(&len_field(1, &[len_field(2, b""), len_field(3, &disk)].concat()));
     let expected = wire::DiskStat {
         name: "sda".to_owned(),
         write_completed: 12,
@@ -212,110 +222,114 @@ fn figures_are_read() {
     };
     assert_eq!(reply.messages[0].devices, [expected]);
 
-    let mount = [field(1, b"/dev/sda6"), number(2, 100), number(3, 7), field(4, b"/var")].concat();
-    let reply: wire::MountsResponse = read(&field(1, &[field(1, b""), field(2, &mount)].concat()));
+    let mount = [len_field(1, b"/dev/sda6"), number(2, 100), number(3, 7), len_field(4, b"/var")].concat();
+    let reply: wire::MountsResponse = decode(&len_field(1, &[len_field(1, b""), len_field(2, &mount)].concat()));
     let (filesystem, mounted_on) = ("/dev/sda6".to_owned(), "/var".to_owned());
     assert_eq!(reply.messages[0].stats, [wire::MountStat { filesystem, size: 100, available: 7, mounted_on }]);
 }
 
 #[test]
-fn a_watch_begins_with_the_time_of_the_machine() {
-    // Talos 1.13.9 sent it: a machine without a watchdog.
-    let mark = "0a7c0a660a620a0772756e74696d6512275761746368646f6754696d657253746174757365732e72756e74696d652e74616c\
+fn watch_bootstrap_carries_machine_time() {
+    // Captured from Talos 1.13.9 on a machine without a watchdog.
+    let marker = "0a7c0a660a620a0772756e74696d6512275761746368646f6754696d657253746174757365732e72756e74696d652e74616c\
                 6f732e6465762209756e646566696e6564320772756e6e696e673a0c08a199a9d90610fbe9b7bb03420c08a199a9d90610fb\
                 e9b7bb03120010032a108e8196282a28cebdffffffffffffffff";
-    let byte = |at: usize| u8::from_str_radix(&mark[at..at + 2], 16).unwrap();
-    let bytes: Vec<u8> = (0..mark.len()).step_by(2).map(byte).collect();
-    let message: wire::state::WatchResponse = read(&bytes);
+    let byte = |offset: usize| u8::from_str_radix(&marker[offset..offset + 2], 16).unwrap();
+    let bytes: Vec<u8> = (0..marker.len()).step_by(2).map(byte).collect();
+    let message: wire::state::WatchResponse = decode(&bytes);
     let [event] = message.event.as_slice() else { panic!("{message:?}") };
     assert_eq!(event.event_type(), wire::state::EventType::Bootstrapped);
-    let created = event.resource.as_ref().and_then(|mark| mark.metadata.as_ref()?.created);
+    let created = event.resource.as_ref().and_then(|marker| marker.metadata.as_ref()?.created);
     assert_eq!(created, Some(wire::state::Timestamp { seconds: 1_797_934_241, nanos: 929_953_019 }));
-    let asked = wire::state::WatchRequest {
+    let request = wire::state::WatchRequest {
         namespace: "runtime".to_owned(),
         r#type: "T".to_owned(),
         id: None,
         options: Some(wire::state::WatchOptions { bootstrap_contents: true }),
         api_version: 1,
     };
-    let expected = [field(1, b"runtime"), field(2, b"T"), field(4, &number(1, 1)), number(5, 1)].concat();
-    assert_eq!(asked.encode_to_vec(), expected);
+    let expected = [len_field(1, b"runtime"), len_field(2, b"T"), len_field(4, &number(1, 1)), number(5, 1)].concat();
+    assert_eq!(request.encode_to_vec(), expected);
 }
 
 #[test]
 fn a_failure_inside_an_ok_reply_is_a_failure() {
-    let failed = |metadata: Vec<u8>| {
-        let reply: wire::VersionResponse = read(&field(1, &field(1, &metadata)));
-        only(reply.messages, |version| version.metadata.as_ref()).map(drop)
+    let check_metadata = |metadata: Vec<u8>| {
+        let reply: wire::VersionResponse = decode(&len_field(1, &len_field(1, &metadata)));
+        single_message(reply.messages, |version| version.metadata.as_ref()).map(drop)
     };
-    assert_eq!(failed(field(1, b"cp1")), Ok(()));
+    assert_eq!(check_metadata(len_field(1, b"cp1")), Ok(()));
     assert_eq!(
-        failed(field(2, b"no such node")),
-        Err(Trouble::Failed(ProbeFailure::Status { code: 2, detail: "no such node".to_owned() }))
+        check_metadata(len_field(2, b"no such node")),
+        Err(ProbeError::Failed(ProbeFailure::Status { code: 2, detail: "no such node".to_owned() }))
     );
-    let denied = [field(2, b"rpc error"), field(3, &[number(1, 7), field(2, b"not authorized")].concat())].concat();
-    assert_eq!(failed(denied), Err(Trouble::Unknown(UnknownCause::Unauthorized("rpc error".to_owned()))));
-    let status_alone = field(3, &[number(1, 14), field(2, b"connection refused")].concat());
+    let denied =
+        [len_field(2, b"rpc error"), len_field(3, &[number(1, 7), len_field(2, b"not authorized")].concat())].concat();
+    assert_eq!(check_metadata(denied), Err(ProbeError::Unknown(UnknownCause::Unauthorized("rpc error".to_owned()))));
+    let status_alone = len_field(3, &[number(1, 14), len_field(2, b"connection refused")].concat());
     assert_eq!(
-        failed(status_alone),
-        Err(Trouble::Failed(ProbeFailure::Status { code: 14, detail: "connection refused".to_owned() }))
+        check_metadata(status_alone),
+        Err(ProbeError::Failed(ProbeFailure::Status { code: 14, detail: "connection refused".to_owned() }))
     );
-    let empty = only(Vec::<wire::Version>::new(), |version| version.metadata.as_ref()).map(drop);
-    assert_eq!(empty, Err(Trouble::Failed(ProbeFailure::Protocol("a reply without a message".to_owned()))));
+    let empty = single_message(Vec::<wire::Version>::new(), |version| version.metadata.as_ref()).map(drop);
+    assert_eq!(empty, Err(ProbeError::Failed(ProbeFailure::Protocol("a reply without a message".to_owned()))));
 }
 
 #[test]
-fn only_a_clear_no_counts_as_not_done() {
-    let ended = |code: Code| refused_or_unanswered(said(code, "text"));
+fn only_definite_rejection_counts_as_refused() {
+    let classify = |code: Code| classify_action_error(classify_code(code, "text"));
     for code in [Code::Unimplemented, Code::NotFound, Code::InvalidArgument, Code::PermissionDenied] {
-        assert!(matches!(ended(code), ActError::Refused(_)), "{code:?}");
+        assert!(matches!(classify(code), TalosActionError::Refused(_)), "{code:?}");
     }
     for code in [Code::Unknown, Code::Internal, Code::Unavailable, Code::Cancelled, Code::DeadlineExceeded] {
-        assert!(matches!(ended(code), ActError::Unanswered(_)), "{code:?}");
+        assert!(matches!(classify(code), TalosActionError::OutcomeUnknown(_)), "{code:?}");
     }
-    assert!(matches!(refused_or_unanswered(ProbeFailure::Reset.into()), ActError::Unanswered(_)));
+    assert!(matches!(classify_action_error(ProbeFailure::Reset.into()), TalosActionError::OutcomeUnknown(_)));
 }
 
 #[tokio::test]
-async fn a_call_outlives_whoever_waits_for_it() {
-    let (talos_answers, answer) = tokio::sync::oneshot::channel::<()>();
-    let (heard, ended) = tokio::sync::oneshot::channel();
+async fn detached_call_outlives_its_caller() {
+    let (response_tx, response_rx) = tokio::sync::oneshot::channel::<()>();
+    let (done_tx, done_rx) = tokio::sync::oneshot::channel();
     let call = async move {
-        answer.await.unwrap();
-        heard.send("the kubelet is started").unwrap();
+        response_rx.await.unwrap();
+        done_tx.send("the kubelet is started").unwrap();
         Ok(())
     };
-    let waiting = on_its_own(Duration::from_secs(60), call);
+    let waiting = spawn_detached(Duration::from_secs(60), call);
     drop(tokio::time::timeout(Duration::from_millis(1), waiting).await);
-    talos_answers.send(()).unwrap();
-    assert_eq!(ended.await, Ok("the kubelet is started"));
-    let silent = on_its_own(Duration::from_millis(1), std::future::pending::<Result<(), Status>>());
-    assert_eq!(silent.await.unwrap_err().code(), Code::DeadlineExceeded);
+    response_tx.send(()).unwrap();
+    assert_eq!(done_rx.await, Ok("the kubelet is started"));
+    let unresponsive = spawn_detached(Duration::from_millis(1), std::future::pending::<Result<(), Status>>());
+    assert_eq!(unresponsive.await.unwrap_err().code(), Code::DeadlineExceeded);
 }
 
 #[test]
-fn a_partition_of_etcds_own_is_erased_with_the_rest_and_what_is_not_known_is_not() {
+fn wipes_dedicated_etcd_partition_and_rejects_unknown_layout() {
     let volume =
         |location: &str, r#type| Ok(VolumeStatus { location: location.to_owned(), r#type, ..VolumeStatus::default() });
-    assert_eq!(etcd_disk(volume("/dev/sda7", 0)).unwrap().partitions(), ["ETCD", "EPHEMERAL"]);
-    assert_eq!(etcd_disk(volume("", DIRECTORY)).unwrap().partitions(), ["EPHEMERAL"]);
-    assert_eq!(etcd_disk(Err(ReadError::Absent(String::new()))), Ok(EtcdDisk::Ephemeral));
-    assert!(etcd_disk(volume("", 0)).is_err() && etcd_disk(Err(ReadError::Denied(String::new()))).is_err());
+    assert_eq!(etcd_disk_from_volume(volume("/dev/sda7", 0)).unwrap().partitions(), ["ETCD", "EPHEMERAL"]);
+    assert_eq!(etcd_disk_from_volume(volume("", VOLUME_TYPE_DIRECTORY)).unwrap().partitions(), ["EPHEMERAL"]);
+    assert_eq!(etcd_disk_from_volume(Err(ResourceReadError::Absent(String::new()))), Ok(EtcdDisk::Ephemeral));
+    assert!(
+        etcd_disk_from_volume(volume("", 0)).is_err()
+            && etcd_disk_from_volume(Err(ResourceReadError::Denied(String::new()))).is_err()
+    );
 }
 
 #[test]
 fn only_a_health_check_since_the_last_start_counts() {
-    let after = |history: &[(&str, &str)]| {
+    let was_healthy_after = |history: &[(&str, &str)]| {
         let event = |(state, msg): &(&str, &str)| wire::ServiceEvent {
             state: (*state).to_owned(),
             msg: (*msg).to_owned(),
             ts: None,
         };
         let events = Some(wire::ServiceEvents { events: history.iter().map(event).collect() });
-        service(wire::ServiceInfo { events, ..wire::ServiceInfo::default() }).was_healthy
+        parse_service(wire::ServiceInfo { events, ..wire::ServiceInfo::default() }).was_healthy
     };
     let (started, passed) = (("Running", "Started task etcd"), ("Running", "Health check successful"));
     let failed = ("Running", "Health check failed: context deadline exceeded");
-    assert!(after(&[started, passed, failed]));
-    assert!(!after(&[started, passed, ("Waiting", "Error running Containerd(etcd)"), started, failed]));
+    assert!(was_healthy_after(&[started, passed, failed]));
+    assert!(!was_healthy_after(&[started, passed, ("Waiting", "Error running Containerd(etcd)"), started, failed]));
 }

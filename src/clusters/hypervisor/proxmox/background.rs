@@ -1,4 +1,4 @@
-//! Work on a busy host that does not appear among its tasks: replications, and ZFS reading whole pools.
+//! Detects work on a busy host that does not appear among its tasks: replications, and ZFS scrubs and resilvers.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -6,46 +6,49 @@ use std::time::Duration;
 use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::HostTask;
 
-use super::Datacenter;
+use super::ProxmoxDriver;
 
-/// How long a result is used. A scan takes hours.
-const SCAN_SERVES: Duration = Duration::from_secs(60);
-/// The time between two attempts if ZFS does not answer. If ZFS itself hangs, each request blocks one of the host's few
+/// How long a result is cached. A scan takes hours.
+const SCAN_TTL: Duration = Duration::from_secs(60);
+/// The delay before a retry if ZFS does not respond. If ZFS itself hangs, each request blocks one of the host's few
 /// worker processes.
-const SILENT_FOR: Duration = Duration::from_secs(600);
+const SCAN_RETRY_DELAY: Duration = Duration::from_secs(600);
 
-/// Which pool of a host ZFS is reading as a whole.
+/// The cached result of checking which ZFS pool of a host is being scanned.
 #[derive(Clone, Debug)]
-pub(super) struct Scan {
+pub(super) struct CachedZfsScan {
     /// No request is sent until then.
-    serves_until: AwakeInstant,
+    valid_until: AwakeInstant,
     pool: Option<String>,
 }
 
-impl Datacenter {
-    /// The replications and scans on a host, and the pool that is scanned.
-    pub(super) async fn background(&self, host: &str, until: AwakeInstant) -> (Vec<HostTask>, Option<String>) {
-        let (replicated, pool) = tokio::join!(self.client.replicated(host, until), self.scans(host, until));
+impl ProxmoxDriver {
+    /// Returns the replications and scans on a host, and the pool that is being scanned.
+    pub(super) async fn background_tasks(&self, host: &str, deadline: AwakeInstant) -> (Vec<HostTask>, Option<String>) {
+        let (replicating, pool) =
+            tokio::join!(self.client.replicating_guests(host, deadline), self.cached_scanning_pool(host, deadline));
         let replication = |guest| HostTask { kind: HostTask::REPLICATION.to_owned(), guest: Some(guest) };
         let scan = pool.is_some().then(|| HostTask { kind: HostTask::SCRUB.to_owned(), guest: None });
-        (replicated.unwrap_or_default().into_iter().map(replication).chain(scan).collect(), pool)
+        (replicating.unwrap_or_default().into_iter().map(replication).chain(scan).collect(), pool)
     }
 
-    async fn scans(&self, host: &str, until: AwakeInstant) -> Option<String> {
-        let known = |scan: Scan| {
-            let mut scans = self.scans.lock().unwrap_or_else(PoisonError::into_inner);
-            match scans.get(host).filter(|known| AwakeInstant::now() < known.serves_until) {
-                Some(known) => Some(known.pool.clone()),
-                // This is noted before the request, so that several nodes of one host cause only one request.
+    async fn cached_scanning_pool(&self, host: &str, deadline: AwakeInstant) -> Option<String> {
+        let cached_or_reserve = |scan: CachedZfsScan| {
+            let mut scans = self.zfs_scans.lock().unwrap_or_else(PoisonError::into_inner);
+            match scans.get(host).filter(|cached| AwakeInstant::now() < cached.valid_until) {
+                Some(cached) => Some(cached.pool.clone()),
+                // Insert before the request, so that several nodes on one host cause only one request.
                 None => scans.insert(host.to_owned(), scan).and(None),
             }
         };
-        if let Some(pool) = known(Scan { serves_until: AwakeInstant::now() + SILENT_FOR, pool: None }) {
+        if let Some(pool) =
+            cached_or_reserve(CachedZfsScan { valid_until: AwakeInstant::now() + SCAN_RETRY_DELAY, pool: None })
+        {
             return pool;
         }
-        let pool = self.client.scans(host, until).await.ok()?;
-        let scan = Scan { serves_until: AwakeInstant::now() + SCAN_SERVES, pool: pool.clone() };
-        self.scans.lock().unwrap_or_else(PoisonError::into_inner).insert(host.to_owned(), scan);
+        let pool = self.client.scanning_pool(host, deadline).await.ok()?;
+        let scan = CachedZfsScan { valid_until: AwakeInstant::now() + SCAN_TTL, pool: pool.clone() };
+        self.zfs_scans.lock().unwrap_or_else(PoisonError::into_inner).insert(host.to_owned(), scan);
         pool
     }
 }

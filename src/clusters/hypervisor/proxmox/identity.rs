@@ -1,8 +1,8 @@
-//! Which virtual machine a node is: the one whose UUID is the same as in the machine's firmware.
+//! Identifies a node's virtual machine by its firmware UUID.
 //!
-//! defib reads the configuration of each machine once, because only the configuration contains the UUID. defib's own
-//! configuration may name a machine by its id instead. defib uses this id unless the UUIDs differ. For a dead node the
-//! UUID is still in etcd, where Kubernetes keeps it.
+//! Only a VM's configuration contains the UUID, so each configuration is read once. defib's own configuration may name
+//! the VM by ID instead; that ID is used unless the UUIDs differ. The UUID of a node that is down is still in etcd,
+//! where Kubernetes stores it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,185 +12,211 @@ use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 use tokio::task::JoinSet;
 
-use super::api::{Guest as Machine, GuestKind, Vm, VmConfig, WATCH};
-use super::own::Own;
-use super::round::Round;
-use super::{CLOSE_SERVES, Datacenter, Guest, unknown};
-use crate::client::Trouble;
+use super::api::{ProxmoxGuest as Machine, ProxmoxGuestKind, ProxmoxVmConfig, VmRef, WATCH_ROLE};
+use super::own_vm::LocalMachineIdentity;
+use super::round::ProxmoxRound;
+use super::{DETAIL_TTL, ProxmoxDriver, ProxmoxVmHandle, unknown_state_error};
+use crate::client::ProbeError;
 
-/// The deadline for the UUID. The answer takes milliseconds, and a machine that hangs must not take the time of the
+/// Timeout for the UUID query. The response takes milliseconds, and a hung machine must not use up the time of the
 /// other requests.
-const UUID_WITHIN: Duration = Duration::from_millis(500);
+const UUID_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// An operator may change a share at any time. Each round reads one configuration again that is at least this old.
-const READ_AGAIN_AFTER: Duration = Duration::from_secs(10 * 60);
+/// An operator may change a CPU weight at any time, so each round rereads one configuration that is at least this old.
+const CONFIG_REFRESH_AFTER: Duration = Duration::from_secs(10 * 60);
 
-/// The parts of a machine's configuration that defib uses.
+/// The parts of a VM's configuration that defib uses.
 #[derive(Clone, Debug)]
-pub(super) struct Identity {
-    read: AwakeInstant,
+pub(super) struct VmIdentity {
+    read_at: AwakeInstant,
     pub(super) uuid: Option<String>,
-    /// Its share of the processors. None: the default share.
+    /// The CPU weight. `None` for the default.
     pub(super) cpu_units: Option<u64>,
     /// Whether defib itself runs in it.
     pub(super) runs_defib: bool,
 }
 
-/// The machines whose configuration was read, by id, and the container in which defib may run.
-pub(super) type Identities = BTreeMap<u64, Identity>;
+/// The VMs whose configuration was read, and the container that defib may run in, by ID.
+pub(super) type VmIdentities = BTreeMap<u64, VmIdentity>;
 
-impl Identity {
-    fn of(config: &VmConfig, own: &Own) -> Identity {
-        let (uuid, cpu_units, runs_defib) = (config.uuid.clone(), config.cpu_units, own.is(config));
-        Identity { read: AwakeInstant::now(), uuid, cpu_units, runs_defib }
+impl VmIdentity {
+    fn from_config(config: &ProxmoxVmConfig, own_vm: &LocalMachineIdentity) -> VmIdentity {
+        let (uuid, cpu_units, runs_defib) = (config.uuid.clone(), config.cpu_units, own_vm.matches_config(config));
+        VmIdentity { read_at: AwakeInstant::now(), uuid, cpu_units, runs_defib }
     }
 }
 
-impl Datacenter {
-    /// The identities of all machines, as far as they could be read by `until`.
-    pub(super) async fn identities(&self, round: &Round, until: AwakeInstant) -> Result<Identities, Trouble> {
-        let silent = |_| Trouble::from(ProbeFailure::Timeout(TimeoutStage::Response));
-        let mut known = timeout_at(until, self.identities.lock()).await.map_err(silent)?;
-        let own = self.own.get_or_init(Own::read);
-        let asked = |guest: &&Machine| guest.kind == GuestKind::Vm && !guest.template || own.may_be(guest);
-        let guests: Vec<&Machine> = round.resources.guests.iter().filter(asked).collect();
-        known.retain(|id, _| guests.iter().any(|guest| guest.id == *id));
-        let mut old: Vec<_> = known.iter().filter(|(_, one)| one.read.elapsed() > READ_AGAIN_AFTER).collect();
-        old.sort_by_key(|(_, one)| std::cmp::Reverse(one.read.elapsed()));
-        let again = old.first().map(|(id, _)| **id);
-        // The machines of a dead host are read when the host is back.
-        let online = |machine: &&Machine| round.host(&machine.host).is_none_or(|host| host.online);
-        for machine in guests.iter().copied().filter(online) {
-            if known.contains_key(&machine.id) && again != Some(machine.id) {
+impl ProxmoxDriver {
+    /// Returns the identities of all VMs whose configuration could be read by `deadline`.
+    pub(super) async fn load_identities(
+        &self,
+        round: &ProxmoxRound,
+        deadline: AwakeInstant,
+    ) -> Result<VmIdentities, ProbeError> {
+        let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
+        let mut identities = timeout_at(deadline, self.identities.lock()).await.map_err(timed_out)?;
+        let own_vm = self.own_vm.get_or_init(LocalMachineIdentity::detect);
+        let is_relevant = |guest: &&Machine| {
+            guest.kind == ProxmoxGuestKind::Vm && !guest.template || own_vm.may_be_own_container(guest)
+        };
+        let guests: Vec<&Machine> = round.resources.guests.iter().filter(is_relevant).collect();
+        identities.retain(|id, _| guests.iter().any(|guest| guest.id == *id));
+        let mut stale: Vec<_> =
+            identities.iter().filter(|(_, identity)| identity.read_at.elapsed() > CONFIG_REFRESH_AFTER).collect();
+        stale.sort_by_key(|(_, identity)| std::cmp::Reverse(identity.read_at.elapsed()));
+        let refresh_id = stale.first().map(|(id, _)| **id);
+        // The VMs of an offline host are read when the host is back.
+        let is_online = |guest: &&Machine| round.host(&guest.host).is_none_or(|host| host.online);
+        for guest in guests.iter().copied().filter(is_online) {
+            if identities.contains_key(&guest.id) && refresh_id != Some(guest.id) {
                 continue;
             }
-            let (host, id) = (machine.host.as_str(), machine.id);
-            let config = match machine.kind {
-                GuestKind::Vm => self.client.vm_config(Vm { host, id }, until).await,
-                GuestKind::Container => self.client.container_config(host, id, until).await,
+            let (host, id) = (guest.host.as_str(), guest.id);
+            let config = match guest.kind {
+                ProxmoxGuestKind::Vm => self.client.vm_config(VmRef { host, id }, deadline).await,
+                ProxmoxGuestKind::Container => self.client.container_config(host, id, deadline).await,
             };
             match config {
-                Ok(Some(config)) => drop(known.insert(id, Identity::of(&config, own))),
-                // The machine is moving.
+                Ok(Some(config)) => drop(identities.insert(id, VmIdentity::from_config(&config, own_vm))),
+                // The VM is migrating.
                 Ok(None) => {}
-                Err(_) if AwakeInstant::now() < until => {}
+                Err(_) if AwakeInstant::now() < deadline => {}
                 Err(_) => break,
             }
         }
-        Ok(known.clone())
+        Ok(identities.clone())
     }
 
-    /// Takes a configuration that was read again.
-    pub(super) async fn learn(&self, id: u64, config: &VmConfig, until: AwakeInstant) {
-        if let Ok(mut known) = timeout_at(until, self.identities.lock()).await {
-            known.insert(id, Identity::of(config, self.own.get_or_init(Own::read)));
+    /// Caches a configuration that was reread.
+    pub(super) async fn update_identity(&self, id: u64, config: &ProxmoxVmConfig, deadline: AwakeInstant) {
+        if let Ok(mut identities) = timeout_at(deadline, self.identities.lock()).await {
+            identities
+                .insert(id, VmIdentity::from_config(config, self.own_vm.get_or_init(LocalMachineIdentity::detect)));
         }
     }
 }
 
-impl Guest {
-    /// The id of this node's machine.
-    pub(super) async fn id(&self, round: &Round, closely: bool, until: AwakeInstant) -> Result<u64, Trouble> {
-        let uuid = self.uuid(closely, until).await;
-        let all = self.datacenter.identities(round, until).await?;
-        let has_uuid = |id: u64| all.get(&id).and_then(|one| one.uuid.as_ref());
-        let id = match (self.node.vm, uuid) {
-            (Some(id), _) if round.machine(id).is_none() => {
-                return Err(self.not_found(&format!("no VM {id}"), until).await);
+impl ProxmoxVmHandle {
+    /// Returns the VM ID of this node.
+    pub(super) async fn resolve_vm_id(
+        &self,
+        round: &ProxmoxRound,
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> Result<u64, ProbeError> {
+        let uuid = self.node_uuid(bypass_cache, deadline).await;
+        let identities = self.driver.load_identities(round, deadline).await?;
+        let uuid_of = |id: u64| identities.get(&id).and_then(|identity| identity.uuid.as_ref());
+        let id = match (self.node.vm_id, uuid) {
+            (Some(id), _) if round.vm(id).is_none() => {
+                return Err(self.not_found_error(&format!("no VM {id}"), deadline).await);
             }
-            (Some(id), Some(uuid)) if has_uuid(id).is_some_and(|its| *its != uuid) => {
+            (Some(id), Some(uuid)) if uuid_of(id).is_some_and(|vm_uuid| *vm_uuid != uuid) => {
                 let node = &self.node.name;
-                return Err(unknown(format!("VM {id} is another machine than {node}. Correct `vm` in defib.yaml")));
+                return Err(unknown_state_error(format!(
+                    "VM {id} is another machine than {node}. Correct `vm` in defib.yaml"
+                )));
             }
             (Some(id), _) => id,
-            (None, Some(uuid)) => self.with(&uuid, &all, round, until).await?,
+            (None, Some(uuid)) => self.find_by_uuid(&uuid, &identities, round, deadline).await?,
             (None, None) => {
                 let node = &self.node.name;
-                return Err(unknown(format!(
+                return Err(unknown_state_error(format!(
                     "defib cannot tell which VM {node} is: neither its Talos nor etcd gives its UUID. Set `vm` for this node in defib.yaml"
                 )));
             }
         };
-        self.datacenter.nodes().insert(id, self.node.cluster.clone());
+        self.driver.lock_node_vms().insert(id, self.node.cluster.clone());
         Ok(id)
     }
 
-    /// The only machine with this UUID.
-    async fn with(
+    /// Returns the only VM with this UUID.
+    async fn find_by_uuid(
         &self,
         uuid: &str,
-        all: &BTreeMap<u64, Identity>,
-        round: &Round,
-        until: AwakeInstant,
-    ) -> Result<u64, Trouble> {
-        let found: Vec<u64> =
-            all.iter().filter(|(_, one)| one.uuid.as_deref() == Some(uuid)).map(|(id, _)| *id).collect();
+        identities: &BTreeMap<u64, VmIdentity>,
+        round: &ProxmoxRound,
+        deadline: AwakeInstant,
+    ) -> Result<u64, ProbeError> {
+        let found: Vec<u64> = identities
+            .iter()
+            .filter(|(_, identity)| identity.uuid.as_deref() == Some(uuid))
+            .map(|(id, _)| *id)
+            .collect();
         let (node, unread) =
-            (&self.node.name, round.machines().filter(|machine| !all.contains_key(&machine.id)).count());
+            (&self.node.name, round.vms().filter(|machine| !identities.contains_key(&machine.id)).count());
         match found.as_slice() {
             [_, _, ..] => {
                 let found: Vec<String> = found.iter().map(ToString::to_string).collect();
                 let found = found.join(" and ");
-                Err(unknown(format!("the VMs {found} have the same UUID. Set `vm` for {node} in defib.yaml")))
+                Err(unknown_state_error(format!(
+                    "the VMs {found} have the same UUID. Set `vm` for {node} in defib.yaml"
+                )))
             }
-            // A machine that is off may be the copy of a machine that is not read yet.
+            // A stopped VM may be a clone of a VM whose configuration has not been read yet.
             [id] if unread == 0
-                || round.machine(*id).is_some_and(|machine| machine.state == "running")
-                || self.known().found.as_ref() == Some(&(uuid.to_owned(), *id)) =>
+                || round.vm(*id).is_some_and(|machine| machine.state == "running")
+                || self.lock_cache().vm_by_uuid.as_ref() == Some(&(uuid.to_owned(), *id)) =>
             {
-                self.known().found = Some((uuid.to_owned(), *id));
+                self.lock_cache().vm_by_uuid = Some((uuid.to_owned(), *id));
                 Ok(*id)
             }
-            _ if unread > 0 => Err(unknown(format!(
+            _ if unread > 0 => Err(unknown_state_error(format!(
                 "defib cannot tell yet which VM {node} is: the configurations of {unread} VMs are not read. Set `vm` for {node} in defib.yaml"
             ))),
-            _ => Err(self.not_found(&format!("no VM with the UUID of {node} ({uuid})"), until).await),
+            _ => Err(self.not_found_error(&format!("no VM with the UUID of {node} ({uuid})"), deadline).await),
         }
     }
 
-    /// The error for a machine that is missing, or that defib's token may not see.
-    async fn not_found(&self, what: &str, until: AwakeInstant) -> Trouble {
-        let beneath = &self.datacenter;
-        let lacks = beneath.client.rights(until).await.map(|(watch, _)| watch.lacks(WATCH, "/")).unwrap_or_default();
-        let lacks = if lacks.is_empty() {
+    /// Builds the error for a VM that is missing, or that defib's token may not see.
+    async fn not_found_error(&self, description: &str, deadline: AwakeInstant) -> ProbeError {
+        let driver = &self.driver;
+        let missing = driver
+            .client
+            .permissions(deadline)
+            .await
+            .map(|(watch, _)| watch.missing_privileges(WATCH_ROLE, "/"))
+            .unwrap_or_default();
+        let hint = if missing.is_empty() {
             String::new()
         } else {
-            format!(". Its token lacks {} on /: defib credentials proxmox", lacks.join(" and "))
+            format!(". Its token lacks {} on /: defib credentials proxmox", missing.join(" and "))
         };
-        unknown(format!("{} has {what}{lacks}", beneath.name))
+        unknown_state_error(format!("{} has {description}{hint}", driver.name))
     }
 
-    /// The UUID of the node's machine: the current answer, or else the earlier one.
-    async fn uuid(&self, closely: bool, until: AwakeInstant) -> Option<String> {
-        let known = self.known().uuid.clone();
-        if let Some((_, uuid)) = known.as_ref().filter(|(at, _)| !closely && at.elapsed() < CLOSE_SERVES) {
+    /// Returns the node's firmware UUID, falling back to the last known one.
+    async fn node_uuid(&self, bypass_cache: bool, deadline: AwakeInstant) -> Option<String> {
+        let cached = self.lock_cache().uuid.clone();
+        if let Some((_, uuid)) = cached.as_ref().filter(|(read_at, _)| !bypass_cache && read_at.elapsed() < DETAIL_TTL)
+        {
             return Some(uuid.clone());
         }
-        let within = (until.saturating_duration_since(AwakeInstant::now()) / 4).min(UUID_WITHIN);
+        let timeout = (deadline.saturating_duration_since(AwakeInstant::now()) / 4).min(UUID_TIMEOUT);
         let talos = match &self.node.talos {
-            Some(talos) => talos.system_uuid(within).await.ok(),
+            Some(talos) => talos.system_uuid(timeout).await.ok(),
             None => None,
         };
-        let told = match talos {
+        let current = match talos {
             Some(uuid) => Some(uuid),
-            None => self.kept_uuid(within).await,
+            None => self.uuid_from_etcd(timeout).await,
         };
-        if let Some(uuid) = &told {
-            self.known().uuid = Some((AwakeInstant::now(), uuid.clone()));
+        if let Some(uuid) = &current {
+            self.lock_cache().uuid = Some((AwakeInstant::now(), uuid.clone()));
         }
-        told.or(known.map(|(_, uuid)| uuid))
+        current.or(cached.map(|(_, uuid)| uuid))
     }
 
-    /// The UUID in Kubernetes' node object, from the first etcd member that answers.
-    async fn kept_uuid(&self, within: Duration) -> Option<String> {
-        let mut asked = JoinSet::new();
+    /// Returns the UUID in the Kubernetes Node object, from the first etcd member that responds.
+    async fn uuid_from_etcd(&self, timeout: Duration) -> Option<String> {
+        let mut queries = JoinSet::new();
         for member in &self.node.members {
             let (member, node) = (Arc::clone(member), self.node.name.clone());
-            asked.spawn(async move { member.system_uuid(&node, within).await });
+            queries.spawn(async move { member.system_uuid(&node, timeout).await });
         }
-        while let Some(answer) = asked.join_next().await {
-            // If the firmware has no UUID, a kubelet writes the id of its operating system, without dashes.
-            if let Ok(Ok(Some(uuid))) = answer
+        while let Some(result) = queries.join_next().await {
+            // If the firmware has no UUID, the kubelet reports the operating system's machine ID, which has no dashes.
+            if let Ok(Ok(Some(uuid))) = result
                 && uuid.contains('-')
             {
                 return Some(uuid);

@@ -1,22 +1,22 @@
 //! The driver for Proxmox VE.
 //!
-//! defib asks a Proxmox cluster in rounds. The first node that needs a round starts it, and the answer serves every
-//! node of every cluster on that Proxmox cluster. defib looks at a single machine in detail if a caller waits for the
-//! answer, if the machine is not simply running, and every 30 s. In between, the rounds give its state. Proxmox's
-//! figures have no time stamp. So a figure counts only while the uptime of its host or machine grows.
+//! A Proxmox cluster is polled in rounds. The first node that needs a round starts it, and the result serves every node
+//! of every cluster on that Proxmox cluster. A single VM is queried in detail if a caller is waiting for the result, if
+//! the VM is not simply running, and every 30 s. In between, its state comes from the rounds. Proxmox metrics have no
+//! timestamp, so a value counts only while the uptime of its host or VM increases.
 //!
-//! Not here: how defib asks Proxmox (`api`), and what the answers mean (the engine).
+//! `api` talks to Proxmox, and the engine interprets the results.
 
-mod act;
 pub mod api;
 mod background;
 mod host;
 mod identity;
-mod machine;
-mod own;
+mod operations;
+mod own_vm;
 mod privileges;
 mod round;
-mod stopped;
+mod stop_cause;
+mod vm;
 mod workers;
 
 #[cfg(test)]
@@ -32,121 +32,132 @@ use defib_engine::observation::{HypervisorHost, UnknownCause, VirtualMachine, Wo
 use defib_engine::record::StepOutcome;
 use tokio::sync::Mutex as Turn;
 
-use self::api::Proxmox;
-use self::background::Scan;
-use self::host::HostLook;
-use self::identity::Identities;
-use self::own::Own;
-use self::round::Last;
-use super::{Answer, Driver, Machine, Node, Order};
-use crate::client::Trouble;
+use self::api::ProxmoxClient;
+use self::background::CachedZfsScan;
+use self::host::HostDetail;
+use self::identity::VmIdentities;
+use self::own_vm::LocalMachineIdentity;
+use self::round::CachedRound;
+use super::{DriverFuture, HypervisorDriver, VmHandle, VmLookup, VmRequest};
+use crate::client::ProbeError;
 
-/// How long the result of a detailed look is used.
-const CLOSE_SERVES: Duration = Duration::from_secs(30);
+/// How long the result of a detailed query is cached.
+const DETAIL_TTL: Duration = Duration::from_secs(30);
 
-/// One Proxmox cluster, and its last answers.
+/// The driver for one Proxmox cluster, with its cached responses.
 #[derive(Debug)]
-pub(super) struct Datacenter {
-    /// Its name in the configuration.
+pub(super) struct ProxmoxDriver {
+    /// The hypervisor's name in the configuration.
     name: String,
-    client: Proxmox,
-    /// Locked during a round, so that all waiting callers get the same answer.
-    last: Turn<Option<Last>>,
-    /// Locked while the configurations of the machines are read.
-    identities: Turn<Identities>,
-    /// The last detailed look at each host, by name.
-    hosts: Mutex<BTreeMap<String, (AwakeInstant, HostLook)>>,
-    /// Whether ZFS is reading a whole pool of a host, by the host's name.
-    scans: Mutex<BTreeMap<String, Scan>>,
-    /// The machines that are nodes, and the cluster of each.
-    nodes: Mutex<BTreeMap<u64, String>>,
-    /// The machine on which defib runs. It is read together with the first configuration.
-    own: OnceLock<Own>,
+    client: ProxmoxClient,
+    /// Locked during a round, so that all waiting callers get the same result.
+    last_round: Turn<Option<CachedRound>>,
+    /// Locked while the VM configurations are read.
+    identities: Turn<VmIdentities>,
+    /// The last detailed status of each host, by name.
+    hosts: Mutex<BTreeMap<String, (AwakeInstant, HostDetail)>>,
+    /// Whether ZFS is scrubbing or resilvering a pool, by host name.
+    zfs_scans: Mutex<BTreeMap<String, CachedZfsScan>>,
+    /// The VMs that are nodes, and the cluster of each.
+    node_vms: Mutex<BTreeMap<u64, String>>,
+    /// The VM that defib runs on. Detected when the first VM configuration is read.
+    own_vm: OnceLock<LocalMachineIdentity>,
 }
 
-impl Datacenter {
-    /// Sends no request yet.
-    pub(super) fn new(name: String, client: Proxmox) -> Datacenter {
-        let (last, identities, hosts, scans, nodes, own) = Default::default();
-        Datacenter { name, client, last, identities, hosts, scans, nodes, own }
+impl ProxmoxDriver {
+    /// Creates the driver without sending a request.
+    pub(super) fn new(name: String, client: ProxmoxClient) -> ProxmoxDriver {
+        let (last_round, identities, hosts, zfs_scans, node_vms, own_vm) = Default::default();
+        ProxmoxDriver { name, client, last_round, identities, hosts, zfs_scans, node_vms, own_vm }
     }
 
-    fn nodes(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_node_vms(&self) -> MutexGuard<'_, BTreeMap<u64, String>> {
+        self.node_vms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Driver for Datacenter {
-    fn machine(self: Arc<Self>, node: Node) -> Arc<dyn Machine> {
-        Arc::new(Guest { datacenter: self, node, known: Mutex::default() })
+impl HypervisorDriver for ProxmoxDriver {
+    fn vm_handle(self: Arc<Self>, node: VmLookup) -> Arc<dyn VmHandle> {
+        Arc::new(ProxmoxVmHandle { driver: self, node, cache: Mutex::default() })
     }
 
-    fn worker<'a>(
+    fn probe_worker<'a>(
         &'a self,
         name: &'a str,
         uuid: Option<&'a str>,
-        closely: bool,
-        until: AwakeInstant,
-    ) -> Answer<'a, Option<WorkerVm>> {
-        Box::pin(self.worker_vm(name, uuid, closely, until))
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> DriverFuture<'a, Option<WorkerVm>> {
+        Box::pin(self.worker_vm(name, uuid, bypass_cache, deadline))
     }
 
-    fn forget(&self, cluster: &str) {
-        self.nodes().retain(|_, of| of != cluster);
+    fn forget_cluster(&self, cluster: &str) {
+        self.lock_node_vms().retain(|_, owner| owner != cluster);
     }
 
     fn missing_privileges<'a>(
         &'a self,
-        configured: &'a config::HypervisorConfig,
-        vms: &'a [u64],
-    ) -> Answer<'a, Vec<String>> {
-        Box::pin(privileges::missing(&self.client, configured, vms))
+        settings: &'a config::HypervisorConfig,
+        vm_ids: &'a [u64],
+    ) -> DriverFuture<'a, Vec<String>> {
+        Box::pin(privileges::find_missing(&self.client, settings, vm_ids))
     }
 }
 
-/// A node on this hypervisor.
+/// A node's VM on this Proxmox cluster.
 #[derive(Debug)]
-struct Guest {
-    datacenter: Arc<Datacenter>,
-    node: Node,
-    known: Mutex<Known>,
+struct ProxmoxVmHandle {
+    driver: Arc<ProxmoxDriver>,
+    node: VmLookup,
+    cache: Mutex<NodeVmCache>,
 }
 
 /// What defib has learned about a node.
 #[derive(Debug, Default)]
-struct Known {
+struct NodeVmCache {
     /// The last known UUID, and when it was read.
     uuid: Option<(AwakeInstant, String)>,
-    /// The machine that was found by this UUID.
-    found: Option<(String, u64)>,
-    /// The host on which the machine was last seen running.
-    ran_on: Option<String>,
-    /// The last detailed look.
-    close: Option<(AwakeInstant, VirtualMachine)>,
+    /// The UUID and the ID of the VM that was found by it.
+    vm_by_uuid: Option<(String, u64)>,
+    /// The host on which the VM was last seen running.
+    last_running_host: Option<String>,
+    /// The result of the last detailed query.
+    last_detail: Option<(AwakeInstant, VirtualMachine)>,
 }
 
-impl Guest {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Machine for Guest {
-    fn look(&self, closely: bool, until: AwakeInstant) -> Answer<'_, Result<VirtualMachine, Trouble>> {
-        Box::pin(self.machine(closely, until))
-    }
-
-    fn look_at_host(&self, closely: bool, until: AwakeInstant) -> Answer<'_, Result<HypervisorHost, Trouble>> {
-        Box::pin(self.host(closely, until))
-    }
-
-    fn order<'a>(&'a self, Order { deed, at, send_before, deadline }: Order<'a>) -> Answer<'a, StepOutcome> {
-        Box::pin(act::run(&self.datacenter.client, (deed, at), send_before, deadline))
+impl ProxmoxVmHandle {
+    fn lock_cache(&self) -> MutexGuard<'_, NodeVmCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The reason why the state is unknown although Proxmox answers. It lies in the configuration or in a temporary state,
-/// and is no failure of the node.
-fn unknown(text: String) -> Trouble {
-    Trouble::Unknown(UnknownCause::LocalError(text))
+impl VmHandle for ProxmoxVmHandle {
+    fn probe(
+        &self,
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> DriverFuture<'_, Result<VirtualMachine, ProbeError>> {
+        Box::pin(self.vm_state(bypass_cache, deadline))
+    }
+
+    fn probe_host(
+        &self,
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> DriverFuture<'_, Result<HypervisorHost, ProbeError>> {
+        Box::pin(self.host_state(bypass_cache, deadline))
+    }
+
+    fn request<'a>(
+        &'a self,
+        VmRequest { operation, location, send_before, timeout }: VmRequest<'a>,
+    ) -> DriverFuture<'a, StepOutcome> {
+        Box::pin(operations::run(&self.driver.client, (operation, location), send_before, timeout))
+    }
+}
+
+/// Builds the error for a state that is unknown although Proxmox responds. The cause is the configuration or a
+/// transient state, not a failure of the node.
+fn unknown_state_error(text: String) -> ProbeError {
+    ProbeError::Unknown(UnknownCause::LocalError(text))
 }

@@ -1,7 +1,7 @@
-//! One round: all guests and hosts of a Proxmox cluster at once.
+//! Polls all guests and hosts of a Proxmox cluster at once, in one round.
 //!
-//! Each host sends its figures to the others every 10 s, without a time. When a host stops sending, the others repeat
-//! its old figures for five minutes. So a figure counts only while the reported uptime of its host or machine grows.
+//! Each host broadcasts its metrics every 10 s, without a timestamp. When a host stops sending, the others repeat its
+//! old metrics for five minutes. So a value counts only while the reported uptime of its host or VM increases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,149 +10,156 @@ use std::time::Duration;
 use defib_base::awake_time::{AwakeInstant, timeout_at};
 use defib_engine::observation::{ProbeFailure, TimeoutStage};
 
-use super::Datacenter;
-use super::api::{Cluster, Guest, GuestKind, Host, Resources};
-use crate::client::Trouble;
+use super::ProxmoxDriver;
+use super::api::{ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost, ProxmoxResources};
+use crate::client::ProbeError;
 
-/// How long a round serves scheduled probes: a little less than the time between two probes of a kind.
-const SERVES: Duration = Duration::from_secs(9);
-/// How long a round serves callers that wait for an answer, such as several nodes at once.
-const SERVES_WAITING: Duration = Duration::from_secs(1);
-/// After this time without a growing uptime a figure is old: three times the interval between the hosts' reports, and a
-/// little more.
+/// How long a round is cached for scheduled probes: slightly less than the interval between two probes of a kind.
+const ROUND_TTL: Duration = Duration::from_secs(9);
+/// How long a round is cached with `bypass_cache`, so that concurrent callers for several nodes share it.
+const FRESH_ROUND_TTL: Duration = Duration::from_secs(1);
+/// Metrics are stale if the uptime has not increased for this long: slightly more than three times the hosts' reporting
+/// interval.
 const STALE_AFTER: Duration = Duration::from_secs(35);
 
-/// Above this use a host's guests may have to wait. It is the limit of the finding `host-busy`.
-const BUSY_ABOVE: f64 = 0.8;
+/// Above this CPU utilization, a host's guests may have to wait. Equal to the threshold of the `host-busy` finding.
+const BUSY_CPU_THRESHOLD: f64 = 0.8;
 
 /// The last round, or why it failed.
 #[derive(Debug)]
-pub(super) struct Last {
-    asked: AwakeInstant,
-    ended: AwakeInstant,
-    told: Result<Arc<Round>, Trouble>,
+pub(super) struct CachedRound {
+    requested_at: AwakeInstant,
+    finished_at: AwakeInstant,
+    result: Result<Arc<ProxmoxRound>, ProbeError>,
 }
 
-/// The answer of a Proxmox cluster.
+/// The state of a Proxmox cluster's guests and hosts in one round.
 #[derive(Debug)]
-pub(super) struct Round {
-    asked: AwakeInstant,
-    pub(super) resources: Resources,
-    pub(super) cluster: Cluster,
+pub(super) struct ProxmoxRound {
+    requested_at: AwakeInstant,
+    pub(super) resources: ProxmoxResources,
+    pub(super) cluster: ProxmoxClusterStatus,
     /// The uptime that each host and guest reported, and since when it has reported the same one.
-    ages: BTreeMap<String, (Duration, AwakeInstant)>,
+    uptimes: BTreeMap<String, (Duration, AwakeInstant)>,
 }
 
-impl Datacenter {
-    /// Returns the last round if it is recent enough, else asks for a new one.
-    pub(super) async fn round(&self, closely: bool, until: AwakeInstant) -> Result<Arc<Round>, Trouble> {
-        let began = AwakeInstant::now();
-        let silent = |_| Trouble::from(ProbeFailure::Timeout(TimeoutStage::Response));
-        let mut last = timeout_at(until, self.last.lock()).await.map_err(silent)?;
-        let serves = if closely { SERVES_WAITING } else { SERVES };
+impl ProxmoxDriver {
+    /// Returns the last round if it is recent enough, and otherwise fetches a new one.
+    pub(super) async fn current_round(
+        &self,
+        bypass_cache: bool,
+        deadline: AwakeInstant,
+    ) -> Result<Arc<ProxmoxRound>, ProbeError> {
+        let called_at = AwakeInstant::now();
+        let timed_out = |_| ProbeError::from(ProbeFailure::Timeout(TimeoutStage::Response));
+        let mut last = timeout_at(deadline, self.last_round.lock()).await.map_err(timed_out)?;
+        let ttl = if bypass_cache { FRESH_ROUND_TTL } else { ROUND_TTL };
         // A caller that waited during a failed round gets the same failure, because another attempt would fail as well.
-        let young = |last: &&Last| match last.told {
-            Ok(_) => !last.asked.saturating_duration_since(began).is_zero() || last.asked.elapsed() <= serves,
-            Err(_) => !last.ended.saturating_duration_since(began).is_zero(),
+        let is_fresh = |last: &&CachedRound| match last.result {
+            Ok(_) => {
+                !last.requested_at.saturating_duration_since(called_at).is_zero() || last.requested_at.elapsed() <= ttl
+            }
+            Err(_) => !last.finished_at.saturating_duration_since(called_at).is_zero(),
         };
-        if let Some(last) = last.as_ref().filter(young) {
-            return last.told.clone();
+        if let Some(last) = last.as_ref().filter(is_fresh) {
+            return last.result.clone();
         }
-        let before = last.as_ref().and_then(|last| last.told.as_ref().ok()).map(|round| round.ages.clone());
-        let asked = AwakeInstant::now();
-        let (resources, cluster) = tokio::join!(self.client.resources(until), self.client.cluster(until));
-        let told = resources.and_then(|resources| {
+        let previous = last.as_ref().and_then(|last| last.result.as_ref().ok()).map(|round| round.uptimes.clone());
+        let requested_at = AwakeInstant::now();
+        let (resources, cluster) = tokio::join!(self.client.resources(deadline), self.client.cluster_status(deadline));
+        let result = resources.and_then(|resources| {
             let cluster = match cluster {
                 // A token without the right to see the cluster still sees its machines.
-                Err(Trouble::Unknown(_)) => Cluster::default(),
+                Err(ProbeError::Unknown(_)) => ProxmoxClusterStatus::default(),
                 cluster => cluster?,
             };
-            Ok(Arc::new(Round::of(resources, cluster, asked, &before.unwrap_or_default())))
+            Ok(Arc::new(ProxmoxRound::new(resources, cluster, requested_at, &previous.unwrap_or_default())))
         });
-        *last = Some(Last { asked, ended: AwakeInstant::now(), told: told.clone() });
-        told
+        *last = Some(CachedRound { requested_at, finished_at: AwakeInstant::now(), result: result.clone() });
+        result
     }
 }
 
-impl Round {
-    /// `before`: the uptimes in the round before.
-    pub(super) fn of(
-        resources: Resources,
-        cluster: Cluster,
-        asked: AwakeInstant,
-        before: &BTreeMap<String, (Duration, AwakeInstant)>,
-    ) -> Round {
-        let hosts = resources.hosts.iter().map(|host| (of_host(&host.name), host.uptime));
+impl ProxmoxRound {
+    /// `previous` holds the uptimes of the previous round.
+    pub(super) fn new(
+        resources: ProxmoxResources,
+        cluster: ProxmoxClusterStatus,
+        requested_at: AwakeInstant,
+        previous: &BTreeMap<String, (Duration, AwakeInstant)>,
+    ) -> ProxmoxRound {
+        let hosts = resources.hosts.iter().map(|host| (host_key(&host.name), host.uptime));
         let guests = resources.guests.iter().map(|guest| (guest.id.to_string(), guest.uptime));
-        let age = |(who, uptime): (String, Option<Duration>)| {
+        let uptime_entry = |(key, uptime): (String, Option<Duration>)| {
             let uptime = uptime?;
-            let same = before.get(&who).filter(|(told, _)| *told == uptime);
-            let since = same.map_or(asked, |(_, since)| *since);
-            Some((who, (uptime, since)))
+            let same = previous.get(&key).filter(|(reported, _)| *reported == uptime);
+            let since = same.map_or(requested_at, |(_, since)| *since);
+            Some((key, (uptime, since)))
         };
-        let ages = hosts.chain(guests).filter_map(age).collect();
-        Round { asked, resources, cluster, ages }
+        let uptimes = hosts.chain(guests).filter_map(uptime_entry).collect();
+        ProxmoxRound { requested_at, resources, cluster, uptimes }
     }
 
-    fn is_stale(&self, who: &str) -> bool {
-        self.ages.get(who).is_some_and(|(_, since)| self.asked.saturating_duration_since(*since) > STALE_AFTER)
+    fn is_stale(&self, key: &str) -> bool {
+        self.uptimes
+            .get(key)
+            .is_some_and(|(_, since)| self.requested_at.saturating_duration_since(*since) > STALE_AFTER)
     }
 
-    /// The host of this name.
-    pub(super) fn host(&self, name: &str) -> Option<&Host> {
+    pub(super) fn host(&self, name: &str) -> Option<&ProxmoxHost> {
         self.resources.hosts.iter().find(|host| host.name == name)
     }
 
-    /// The names of the hosts that are online, first those with most free memory.
-    pub(super) fn roomiest(&self) -> impl Iterator<Item = &String> {
-        let mut hosts: Vec<&Host> = self.resources.hosts.iter().filter(|host| host.online).collect();
-        let free = |host: &Host| Some(host.memory_bytes?.saturating_sub(host.memory_used_bytes?));
+    /// Returns the names of the online hosts, most free memory first.
+    pub(super) fn hosts_by_free_memory(&self) -> impl Iterator<Item = &String> {
+        let mut hosts: Vec<&ProxmoxHost> = self.resources.hosts.iter().filter(|host| host.online).collect();
+        let free = |host: &ProxmoxHost| Some(host.memory_bytes?.saturating_sub(host.memory_used_bytes?));
         hosts.sort_by_key(|host| std::cmp::Reverse(free(host)));
         hosts.into_iter().map(|host| &host.name)
     }
 
-    /// The virtual machine with this id. Templates do not count.
-    pub(super) fn machine(&self, id: u64) -> Option<&Guest> {
-        self.machines().find(|guest| guest.id == id)
+    /// Returns the VM with this ID, unless it is a template.
+    pub(super) fn vm(&self, id: u64) -> Option<&ProxmoxGuest> {
+        self.vms().find(|guest| guest.id == id)
     }
 
-    /// All virtual machines.
-    pub(super) fn machines(&self) -> impl Iterator<Item = &Guest> {
-        self.resources.guests.iter().filter(|guest| guest.kind == GuestKind::Vm && !guest.template)
+    /// Returns all VMs except templates.
+    pub(super) fn vms(&self) -> impl Iterator<Item = &ProxmoxGuest> {
+        self.resources.guests.iter().filter(|guest| guest.kind == ProxmoxGuestKind::Vm && !guest.template)
     }
 
     /// The guests that run on a host, containers included.
-    pub(super) fn running<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a Guest> {
-        let runs = move |guest: &&Guest| guest.host == host && !guest.template && guest.state != "stopped";
-        self.resources.guests.iter().filter(runs)
+    pub(super) fn running_guests<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a ProxmoxGuest> {
+        let is_running = move |guest: &&ProxmoxGuest| guest.host == host && !guest.template && guest.state != "stopped";
+        self.resources.guests.iter().filter(is_running)
     }
 
-    /// Whether the figures of a guest are old.
-    pub(super) fn is_old(&self, guest: &Guest) -> bool {
+    /// Returns whether a guest's metrics are stale.
+    pub(super) fn is_guest_stale(&self, guest: &ProxmoxGuest) -> bool {
         self.is_stale(&guest.id.to_string())
     }
 
-    /// A guest's use of its processors, from 0 to 1. None if the figure is old.
-    pub(super) fn cpu(&self, guest: &Guest) -> Option<f64> {
-        guest.cpu.filter(|_| !self.is_old(guest))
+    /// Returns a guest's CPU utilization, from 0 to 1, or `None` if it is stale.
+    pub(super) fn guest_cpu(&self, guest: &ProxmoxGuest) -> Option<f64> {
+        guest.cpu.filter(|_| !self.is_guest_stale(guest))
     }
 
-    /// Whether this host may have too little processor time for its guests.
+    /// Returns whether this host may have too little CPU time for its guests.
     pub(super) fn is_busy(&self, host: &str) -> bool {
-        self.host(host).and_then(|host| host.cpu).is_some_and(|cpu| cpu > BUSY_ABOVE)
+        self.host(host).and_then(|host| host.cpu).is_some_and(|cpu| cpu > BUSY_CPU_THRESHOLD)
     }
 
-    /// A host with its figures. Old figures are left out.
-    pub(super) fn figures(&self, host: &Host) -> Host {
-        if self.is_stale(&of_host(&host.name)) {
-            Host { cpu: None, memory_used_bytes: None, ..host.clone() }
+    /// Returns a copy of the host without its stale metrics.
+    pub(super) fn without_stale_metrics(&self, host: &ProxmoxHost) -> ProxmoxHost {
+        if self.is_stale(&host_key(&host.name)) {
+            ProxmoxHost { cpu: None, memory_used_bytes: None, ..host.clone() }
         } else {
             host.clone()
         }
     }
 }
 
-/// The key of a host in `ages`. The prefix is needed because a host's name may be `101`, like a guest's id.
-fn of_host(name: &str) -> String {
+/// The key of a host in `uptimes`. The prefix is needed because a host's name may be `101`, like a guest's id.
+fn host_key(name: &str) -> String {
     format!("host {name}")
 }

@@ -1,4 +1,4 @@
-//! How defib reads Proxmox's answers, with samples of real ones (`tests/proxmox`).
+//! Tests how the driver interprets Proxmox responses, using real samples (`tests/proxmox`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,169 +6,185 @@ use std::time::Duration;
 use defib_engine::observation::{DefibLocation, HostTask, HypervisorHost, VmPermissions, VmState, VmStopInitiator};
 use serde_json::{Value, json};
 
-use super::api::tests::{Pve, refusal, sample, well};
-use super::api::{Cluster, Resources, Task};
-use super::round::Round;
-use super::stopped::stopped_by;
+use super::api::tests::{ProxmoxStub, error_response, ok_response, sample};
+use super::api::{ProxmoxClusterStatus, ProxmoxResources, ProxmoxTask};
+use super::round::ProxmoxRound;
+use super::stop_cause::stopped_by;
 use super::*;
 use crate::hypervisor::poll;
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
 
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// All guests and hosts of the sample, with changes to the node's machine.
-fn resources(changed: &Value) -> Value {
+/// Returns all guests and hosts of the sample, with `overrides` applied to the node's VM.
+fn sample_resources(overrides: &Value) -> Value {
     let [mut guests, hosts] = ["vm", "node"]
         .map(|kind| sample(&format!("9/cluster_resources_{kind}.json"))["data"].as_array().unwrap().clone());
     let machine = guests[0].as_object_mut().unwrap();
-    machine.extend(changed.as_object().unwrap().clone());
+    machine.extend(overrides.as_object().unwrap().clone());
     guests.into_iter().chain(hosts).collect()
 }
 
-/// A Proxmox that runs the node's machine as 101. `changed`: the changed fields in its list of guests.
-async fn pve(changed: Value) -> Pve {
-    pve_with(resources(&changed), sample("9/cluster_status.json")["data"].clone()).await
+/// Starts a stub that runs the node's VM as 101, with `overrides` applied to its row in the guest list.
+async fn start_stub(overrides: Value) -> ProxmoxStub {
+    stub_with(sample_resources(&overrides), sample("9/cluster_status.json")["data"].clone()).await
 }
 
-/// A Proxmox with these guests and hosts, and these members.
-async fn pve_with(resources: Value, members: Value) -> Pve {
-    pve_where(resources, members, "running").await
+/// Starts a stub with these resources and cluster members.
+async fn stub_with(resources: Value, members: Value) -> ProxmoxStub {
+    stub_with_qemu_state(resources, members, "running").await
 }
 
-/// The same, with this QEMU state of the node's machine.
-async fn pve_where(resources: Value, members: Value, qemu: &'static str) -> Pve {
-    pve_allowing(resources, members, qemu, json!({"/": {"VM.Audit": 1, "Sys.Audit": 1}})).await
+/// Like `stub_with`, with this QEMU state for the node's VM.
+async fn stub_with_qemu_state(resources: Value, members: Value, qemu_state: &'static str) -> ProxmoxStub {
+    stub_with_permissions(resources, members, qemu_state, json!({"/": {"VM.Audit": 1, "Sys.Audit": 1}})).await
 }
 
-/// The same, which allows this to each of our tokens.
-async fn pve_allowing(resources: Value, members: Value, qemu: &'static str, rights: Value) -> Pve {
-    let answer = move |request: &str| {
-        let of = |name: &str| well(&sample(name)["data"].to_string());
+/// Like `stub_with_qemu_state`, with these permissions for each token.
+async fn stub_with_permissions(
+    resources: Value,
+    members: Value,
+    qemu_state: &'static str,
+    permissions: Value,
+) -> ProxmoxStub {
+    let respond = move |request: &str| {
+        let sample_response = |name: &str| ok_response(&sample(name)["data"].to_string());
         Some(match request.strip_prefix("GET ")? {
-            "cluster/resources" => well(&resources.to_string()),
-            "cluster/status" => well(&members.to_string()),
-            "access/permissions" => well(&rights.to_string()),
-            "nodes/pve1/status" => of("9/node_status.json"),
+            "cluster/resources" => ok_response(&resources.to_string()),
+            "cluster/status" => ok_response(&members.to_string()),
+            "access/permissions" => ok_response(&permissions.to_string()),
+            "nodes/pve1/status" => sample_response("9/node_status.json"),
             "nodes/pve1/qemu/101/status/current" => {
                 let mut status = sample("9/qemu_101_status_current_full.json")["data"].take();
-                status["qmpstatus"] = qemu.into();
-                well(&status.to_string())
+                status["qmpstatus"] = qemu_state.into();
+                ok_response(&status.to_string())
             }
-            "nodes/pve1/qemu/101/config?current=1" => of("9/qemu_101_config.json"),
-            "nodes/pve1/lxc/301/config?current=1" => {
-                well(r#"{"hostname": "tools", "net0": "name=eth0,bridge=vmbr0,hwaddr=02:00:00:00:03:01,type=veth"}"#)
-            }
+            "nodes/pve1/qemu/101/config?current=1" => sample_response("9/qemu_101_config.json"),
+            "nodes/pve1/lxc/301/config?current=1" => ok_response(
+                r#"{"hostname": "tools", "net0": "name=eth0,bridge=vmbr0,hwaddr=02:00:00:00:03:01,type=veth"}"#,
+            ),
             config if config.ends_with("config?current=1") => {
-                well(r#"{"smbios1": "uuid=00000000-0000-4000-8000-000000000999"}"#)
+                ok_response(r#"{"smbios1": "uuid=00000000-0000-4000-8000-000000000999"}"#)
             }
-            tasks if tasks.starts_with("nodes/pve1/tasks") => well("[]"),
-            "nodes/pve1/replication" => well(r#"[{"guest": 101, "pid": 4711}, {"guest": 102}]"#),
-            "nodes/pve1/disks/zfs" => well(r#"[{"name": "rpool"}]"#),
-            "nodes/pve1/disks/zfs/rpool" => well(r#"{"scan": "scrub in progress since Sun Dec 13 00:24:01 2026"}"#),
-            _ => refusal("9/error_500_gone_from_host.json"),
+            tasks if tasks.starts_with("nodes/pve1/tasks") => ok_response("[]"),
+            "nodes/pve1/replication" => ok_response(r#"[{"guest": 101, "pid": 4711}, {"guest": 102}]"#),
+            "nodes/pve1/disks/zfs" => ok_response(r#"[{"name": "rpool"}]"#),
+            "nodes/pve1/disks/zfs/rpool" => {
+                ok_response(r#"{"scan": "scrub in progress since Sun Dec 13 00:24:01 2026"}"#)
+            }
+            _ => error_response("9/error_500_gone_from_host.json"),
         })
     };
-    Pve::new(answer).await
+    ProxmoxStub::new(respond).await
 }
 
-fn guest(pve: &Pve, named: Option<u64>, uuid: Option<&str>) -> Guest {
-    let datacenter = Arc::new(Datacenter::new("rack1".to_owned(), pve.client()));
-    let node = Node { cluster: "prod".to_owned(), name: "cp1".to_owned(), vm: named, talos: None, members: Vec::new() };
-    let guest = Guest { datacenter, node, known: Mutex::default() };
-    guest.known().uuid = uuid.map(|uuid| (AwakeInstant::now(), uuid.to_owned()));
+fn vm_handle(pve: &ProxmoxStub, vm_id: Option<u64>, uuid: Option<&str>) -> ProxmoxVmHandle {
+    let datacenter = Arc::new(ProxmoxDriver::new("rack1".to_owned(), pve.client()));
+    let node = VmLookup { cluster: "prod".to_owned(), name: "cp1".to_owned(), vm_id, talos: None, members: Vec::new() };
+    let guest = ProxmoxVmHandle { driver: datacenter, node, cache: Mutex::default() };
+    guest.lock_cache().uuid = uuid.map(|uuid| (AwakeInstant::now(), uuid.to_owned()));
     guest
 }
 
-/// The node's own UUID, as its Talos reported it before.
-const OWN: Option<&str> = Some("00000000-0000-4000-8000-000000000101");
+/// The node's UUID, as its Talos reported it earlier.
+const NODE_UUID: Option<&str> = Some("00000000-0000-4000-8000-000000000101");
 
-async fn machine(guest: &Guest, closely: bool) -> Result<VirtualMachine, String> {
-    match poll(guest, ProbeKind::HypervisorVm, closely, WITHIN).await {
+async fn probe_vm(guest: &ProxmoxVmHandle, bypass_cache: bool) -> Result<VirtualMachine, String> {
+    match poll(guest, ProbeKind::HypervisorVm, bypass_cache, TIMEOUT).await {
         ProbeOutcome::Healthy(ProbeData::HypervisorVm(machine)) => Ok(*machine),
-        ProbeOutcome::Unknown(why) => Err(why.to_string()),
-        other => panic!("{other:?}"),
+        ProbeOutcome::Unknown(reason) => Err(reason.to_string()),
+        unexpected => panic!("{unexpected:?}"),
     }
 }
 
-fn looks(pve: &Pve) -> usize {
-    pve.asked().iter().filter(|asked| asked.ends_with("status/current")).count()
+fn detail_queries(pve: &ProxmoxStub) -> usize {
+    pve.requests().iter().filter(|request| request.ends_with("status/current")).count()
 }
 
 #[tokio::test]
-async fn a_machine_is_looked_at_closely_where_somebody_waits_and_in_passing_otherwise() {
-    let pve = pve(json!({"status": "running", "cpu": 0.4})).await;
-    let guest = guest(&pve, None, OWN);
-    let close = machine(&guest, false).await.unwrap();
-    assert_eq!((close.id, close.host.as_str(), &close.state), (101, "pve1", &VmState::Running));
-    assert_eq!(close.uuid.as_deref(), OWN);
-    assert_eq!((close.qmp_responds, close.cpu_units, close.cpu_units_default), (Some(true), Some(100), Some(100)));
-    assert_eq!((close.neighbour_cpu_units, close.pressure_cpu_percent), (Some(100), Some(71.2)));
-    assert_eq!((looks(&pve), close.cpu_percent), (1, Some(48.0)), "the first look is a close one");
-    let passing = machine(&guest, false).await.unwrap();
-    assert_eq!((looks(&pve), passing.cpu_percent), (1, Some(40.0)), "the round tells");
-    assert_eq!(machine(&guest, true).await.unwrap(), close);
-    assert_eq!(looks(&pve), 2);
-    assert_eq!(pve.asked().iter().filter(|asked| asked.contains("qemu/102/config")).count(), 1, "{:?}", pve.asked());
+async fn queries_vm_in_detail_only_first_and_when_bypassing_cache() {
+    let pve = start_stub(json!({"status": "running", "cpu": 0.4})).await;
+    let guest = vm_handle(&pve, None, NODE_UUID);
+    let detailed = probe_vm(&guest, false).await.unwrap();
+    assert_eq!((detailed.id, detailed.host.as_str(), &detailed.state), (101, "pve1", &VmState::Running));
+    assert_eq!(detailed.uuid.as_deref(), NODE_UUID);
+    assert_eq!(
+        (detailed.qmp_responds, detailed.cpu_units, detailed.cpu_units_default),
+        (Some(true), Some(100), Some(100))
+    );
+    assert_eq!((detailed.neighbour_cpu_units, detailed.pressure_cpu_percent), (Some(100), Some(71.2)));
+    assert_eq!((detail_queries(&pve), detailed.cpu_percent), (1, Some(48.0)), "the first look is a close one");
+    let from_round = probe_vm(&guest, false).await.unwrap();
+    assert_eq!((detail_queries(&pve), from_round.cpu_percent), (1, Some(40.0)), "the round tells");
+    assert_eq!(probe_vm(&guest, true).await.unwrap(), detailed);
+    assert_eq!(detail_queries(&pve), 2);
+    assert_eq!(
+        pve.requests().iter().filter(|request| request.contains("qemu/102/config")).count(),
+        1,
+        "{:?}",
+        pve.requests()
+    );
 }
 
 #[tokio::test]
-async fn what_does_not_simply_run_is_looked_at_closely_each_time() {
-    for changed in [json!({"status": "paused"}), json!({"status": "running", "lock": "backup"})] {
-        let pve = pve(changed).await;
-        let guest = guest(&pve, Some(101), None);
-        for look in 1..3 {
-            machine(&guest, false).await.unwrap();
-            assert_eq!(looks(&pve), look);
+async fn queries_paused_or_locked_vm_in_detail_every_time() {
+    for overrides in [json!({"status": "paused"}), json!({"status": "running", "lock": "backup"})] {
+        let pve = start_stub(overrides).await;
+        let guest = vm_handle(&pve, Some(101), None);
+        for expected in 1..3 {
+            probe_vm(&guest, false).await.unwrap();
+            assert_eq!(detail_queries(&pve), expected);
         }
     }
 }
 
 /// The hosts report the states of their machines to each other only every 10 s.
 #[tokio::test]
-async fn a_list_that_is_behind_does_not_wake_a_machine_that_stands_still() {
+async fn stale_guest_list_does_not_hide_paused_vm() {
     let members = sample("9/cluster_status.json")["data"].clone();
-    let pve = pve_where(resources(&json!({"status": "running"})), members, "paused").await;
-    let guest = guest(&pve, None, OWN);
-    for closely in [true, false, false] {
-        assert_eq!(machine(&guest, closely).await.unwrap().state, VmState::Paused);
+    let pve = stub_with_qemu_state(sample_resources(&json!({"status": "running"})), members, "paused").await;
+    let guest = vm_handle(&pve, None, NODE_UUID);
+    for bypass_cache in [true, false, false] {
+        assert_eq!(probe_vm(&guest, bypass_cache).await.unwrap().state, VmState::Paused);
     }
 }
 
 #[tokio::test]
-async fn a_node_whose_machine_is_not_certain_has_none() {
-    let pve = pve(json!({"status": "running"})).await;
+async fn ambiguous_vm_identity_is_unknown() {
+    let pve = start_stub(json!({"status": "running"})).await;
     let cases = [
         (None, None, "defib cannot tell which VM cp1 is"),
         (None, Some("00000000-0000-4000-8000-000000000999"), "have the same UUID. Set `vm` for cp1"),
         (None, Some("00000000-0000-4000-8000-000000000001"), "defib cannot tell yet which VM cp1 is"),
         (Some(101), Some("00000000-0000-4000-8000-000000000001"), "VM 101 is another machine than cp1"),
-        (Some(999), OWN, "rack1 has no VM 999"),
+        (Some(999), NODE_UUID, "rack1 has no VM 999"),
     ];
-    for (named, uuid, said) in cases {
-        let why = machine(&guest(&pve, named, uuid), true).await.unwrap_err();
-        assert!(why.contains(said), "{why}");
+    for (vm_id, uuid, expected) in cases {
+        let reason = probe_vm(&vm_handle(&pve, vm_id, uuid), true).await.unwrap_err();
+        assert!(reason.contains(expected), "{reason}");
     }
 }
 
 #[tokio::test]
-async fn a_machine_that_left_the_list_is_gone_only_for_a_token_that_sees_every_machine() {
-    let (all, one) = (json!({"/": {"VM.Audit": 1, "Sys.Audit": 1}}), json!({"/vms/102": {"VM.Audit": 1}}));
-    for (rights, state) in [(all, Some(VmState::Unlisted)), (one, None)] {
+async fn vm_is_unlisted_only_if_token_sees_every_vm() {
+    let (sees_all, sees_one) = (json!({"/": {"VM.Audit": 1, "Sys.Audit": 1}}), json!({"/vms/102": {"VM.Audit": 1}}));
+    for (permissions, state) in [(sees_all, Some(VmState::Unlisted)), (sees_one, None)] {
         let members = sample("9/cluster_status.json")["data"].clone();
-        let others = resources(&json!({})).as_array().unwrap()[1..].into();
-        let pve = pve_allowing(others, members, "running", rights).await;
-        let guest = guest(&pve, Some(101), None);
-        assert!(machine(&guest, true).await.is_err(), "a machine that defib never saw is not gone");
-        guest.known().close = Some((AwakeInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
-        assert_eq!(machine(&guest, true).await.ok().map(|machine| machine.state), state);
+        let others = sample_resources(&json!({})).as_array().unwrap()[1..].into();
+        let pve = stub_with_permissions(others, members, "running", permissions).await;
+        let guest = vm_handle(&pve, Some(101), None);
+        assert!(probe_vm(&guest, true).await.is_err(), "a machine that defib never saw is not gone");
+        guest.lock_cache().last_detail =
+            Some((AwakeInstant::now(), VirtualMachine { id: 101, ..VirtualMachine::default() }));
+        assert_eq!(probe_vm(&guest, true).await.ok().map(|machine| machine.state), state);
     }
 }
 
 #[tokio::test]
-async fn a_host_tells_what_it_has_and_who_uses_it() {
-    let pve = pve(json!({"status": "running", "cpu": 0.5})).await;
-    let seen = poll(&guest(&pve, Some(101), None), ProbeKind::HypervisorHost, true, WITHIN).await;
-    let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = seen else { panic!("{seen:?}") };
+async fn reports_host_capacity_and_busiest_guests() {
+    let pve = start_stub(json!({"status": "running", "cpu": 0.5})).await;
+    let outcome = poll(&vm_handle(&pve, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT).await;
+    let ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) = outcome else { panic!("{outcome:?}") };
     let HypervisorHost { name, cpu_percent, cpus, memory_allocated_bytes: memory_promised_bytes, guests, .. } = *host;
     assert_eq!((name.as_str(), cpu_percent, cpus), ("pve1", Some(37.0), Some(16)));
     assert_eq!((guests[0].id, guests[0].cpus_used), (101, 2.0));
@@ -176,10 +192,10 @@ async fn a_host_tells_what_it_has_and_who_uses_it() {
 }
 
 #[tokio::test]
-async fn promised_memory_counts_what_runs_and_is_unknown_where_a_guest_may_be_hidden() {
-    let gib = |many: u64| many << 30;
-    let all = resources(&json!({"status": "running", "cpu": 0.5}));
-    let hosts = all.as_array().unwrap().iter().filter(|row| row["type"] == "node").cloned();
+async fn allocated_memory_counts_running_guests_and_needs_full_visibility() {
+    let gib = |count: u64| count << 30;
+    let resources = sample_resources(&json!({"status": "running", "cpu": 0.5}));
+    let hosts = resources.as_array().unwrap().iter().filter(|row| row["type"] == "node").cloned();
     let guest = |id: u64, kind: &str, status: &str, template: u64, memory: u64| {
         json!({"type": kind, "vmid": id, "node": "pve1", "name": "x", "status": status, "template": template,
             "maxmem": memory, "maxcpu": 2, "cpu": 0.1, "uptime": 1_000})
@@ -190,8 +206,8 @@ async fn promised_memory_counts_what_runs_and_is_unknown_where_a_guest_may_be_hi
         guest(900, "qemu", "stopped", 1, gib(32)),
         guest(102, "qemu", "stopped", 0, gib(16)),
     ];
-    let all: Value = guests.into_iter().chain(hosts).collect();
-    for (rights, promised, obeys) in [
+    let resources: Value = guests.into_iter().chain(hosts).collect();
+    for (permissions, allocated, vm_permissions) in [
         (json!({"/": {"VM.Audit": 1, "Sys.Audit": 1, "VM.PowerMgmt": 1}}), Some(gib(10)), VmPermissions::PowerOnly),
         (
             json!({"/": {"VM.Audit": 1, "Sys.Audit": 1, "VM.PowerMgmt": 1, "VM.Config.CPU": 1}}),
@@ -204,15 +220,15 @@ async fn promised_memory_counts_what_runs_and_is_unknown_where_a_guest_may_be_hi
             VmPermissions::Denied("it lacks VM.PowerMgmt on /vms/101".to_owned()),
         ),
     ] {
-        let pve = pve_allowing(all.clone(), json!([]), "running", rights).await;
-        let host = host(&pve, Own::default()).await;
-        assert_eq!((host.memory_allocated_bytes, host.permissions), (promised, obeys));
+        let pve = stub_with_permissions(resources.clone(), json!([]), "running", permissions).await;
+        let host = probe_host(&pve, LocalMachineIdentity::default()).await;
+        assert_eq!((host.memory_allocated_bytes, host.permissions), (allocated, vm_permissions));
     }
 }
 
 #[test]
-fn every_word_of_qemu_has_a_meaning() {
-    let states = |words: &[&str]| words.iter().map(|word| super::machine::state(word)).collect::<Vec<_>>();
+fn parses_every_qemu_state() {
+    let states = |names: &[&str]| names.iter().map(|name| super::vm::parse_vm_state(name)).collect::<Vec<_>>();
     let plain = states(&["running", "paused", "prelaunch", "io-error", "suspended", "shutdown"]);
     use VmState::{IoError, Paused, Prelaunch, Running, ShutDown, Suspended};
     assert_eq!(plain, [Running, Paused, Prelaunch, IoError, Suspended, ShutDown]);
@@ -221,147 +237,156 @@ fn every_word_of_qemu_has_a_meaning() {
     let busy = ["inmigrate", "postmigrate", "finish-migrate", "save-vm", "restore-vm", "debug", "colo"];
     let busy = states(&busy);
     assert!(busy.iter().all(|state| matches!(state, VmState::Busy(_))), "{busy:?}");
-    assert_eq!(super::machine::state("new-in-qemu-99"), VmState::Unknown("new-in-qemu-99".to_owned()));
+    assert_eq!(super::vm::parse_vm_state("new-in-qemu-99"), VmState::Unknown("new-in-qemu-99".to_owned()));
 }
 
-async fn host(pve: &Pve, own: Own) -> HypervisorHost {
-    let guest = guest(pve, Some(101), None);
-    guest.datacenter.own.set(own).unwrap();
-    match poll(&guest, ProbeKind::HypervisorHost, true, WITHIN).await {
+async fn probe_host(pve: &ProxmoxStub, local: LocalMachineIdentity) -> HypervisorHost {
+    let guest = vm_handle(pve, Some(101), None);
+    guest.driver.own_vm.set(local).unwrap();
+    match poll(&guest, ProbeKind::HypervisorHost, true, TIMEOUT).await {
         ProbeOutcome::Healthy(ProbeData::HypervisorHost(host)) => *host,
-        other => panic!("{other:?}"),
+        unexpected => panic!("{unexpected:?}"),
     }
 }
 
 #[tokio::test]
-async fn a_busy_host_tells_how_long_guests_wait_and_what_else_runs() {
+async fn busy_host_reports_cpu_pressure_and_background_tasks() {
     let task = |kind: &str, guest| HostTask { kind: kind.to_owned(), guest };
-    let runs = vec![task(HostTask::REPLICATION, Some(101)), task(HostTask::SCRUB, None)];
-    for (cpu, looked, waits, runs) in [(0.37, 0, None, vec![]), (0.95, 1, Some(71.2), runs)] {
-        let mut all = resources(&json!({"status": "running", "cpu": 0.5}));
-        let hosts = all.as_array_mut().unwrap().iter_mut().filter(|row| row["type"] == "node");
+    let tasks = vec![task(HostTask::REPLICATION, Some(101)), task(HostTask::SCRUB, None)];
+    for (cpu, queries, pressure, tasks) in [(0.37, 0, None, vec![]), (0.95, 1, Some(71.2), tasks)] {
+        let mut resources = sample_resources(&json!({"status": "running", "cpu": 0.5}));
+        let hosts = resources.as_array_mut().unwrap().iter_mut().filter(|row| row["type"] == "node");
         hosts.for_each(|host| host["cpu"] = cpu.into());
-        let pve = pve_with(all, json!([])).await;
-        let host = host(&pve, Own::default()).await;
-        assert_eq!(host.scrubbing_pool.is_some(), looked == 1);
+        let pve = stub_with(resources, json!([])).await;
+        let host = probe_host(&pve, LocalMachineIdentity::default()).await;
+        assert_eq!(host.scrubbing_pool.is_some(), queries == 1);
         assert!(!host.other_hosts.contains(&host.name), "{:?}", host.other_hosts);
-        assert_eq!((looks(&pve), host.guests[0].pressure_cpu_percent, host.tasks), (looked, waits, runs));
+        assert_eq!((detail_queries(&pve), host.guests[0].pressure_cpu_percent, host.tasks), (queries, pressure, tasks));
     }
 }
 
 #[tokio::test]
-async fn a_host_that_its_peers_have_lost_is_asked_at_its_own_address() {
-    let mut all = resources(&json!({"status": "running"}));
-    let rows = all.as_array_mut().unwrap().iter_mut().filter(|row| row["type"] == "node");
+async fn dials_offline_host_at_its_own_address() {
+    let mut resources = sample_resources(&json!({"status": "running"}));
+    let rows = resources.as_array_mut().unwrap().iter_mut().filter(|row| row["type"] == "node");
     rows.for_each(|host| host["status"] = "offline".into());
     let member = |address: Value| json!([{"type": "node", "name": "pve1", "online": 0, "ip": address}]);
-    let nobody = pve_with(all.clone(), member(Value::Null)).await;
-    let seen = poll(&guest(&nobody, Some(101), None), ProbeKind::HypervisorHost, true, WITHIN).await;
-    assert!(matches!(&seen, ProbeOutcome::Unknown(why) if why.to_string().contains("nobody reaches pve1")), "{seen:?}");
+    let without_address = stub_with(resources.clone(), member(Value::Null)).await;
+    let outcome = poll(&vm_handle(&without_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT).await;
+    assert!(
+        matches!(&outcome, ProbeOutcome::Unknown(reason) if reason.to_string().contains("nobody reaches pve1")),
+        "{outcome:?}"
+    );
     // No Proxmox runs on this machine, and its kernel refuses the connection. So the host is up.
-    let lives = pve_with(all, member("127.0.0.1".into())).await;
-    let seen = poll(&guest(&lives, Some(101), None), ProbeKind::HypervisorHost, true, WITHIN).await;
-    assert_eq!(seen, ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::Refused));
+    let with_address = stub_with(resources, member("127.0.0.1".into())).await;
+    let outcome = poll(&vm_handle(&with_address, Some(101), None), ProbeKind::HypervisorHost, true, TIMEOUT).await;
+    assert_eq!(outcome, ProbeOutcome::Unhealthy(defib_engine::observation::ProbeFailure::Refused));
 }
 
 #[tokio::test]
 async fn a_machine_is_found_on_a_host_that_was_renamed() {
     let renamed = Arc::new(std::sync::atomic::AtomicBool::new(false));
-    let now = Arc::clone(&renamed);
-    let name = move || if now.load(std::sync::atomic::Ordering::Relaxed) { "rack-a" } else { "pve1" };
-    let of = |name: &str| well(&sample(name)["data"].to_string());
-    let answer = move |request: &str| {
-        let rows = resources(&json!({"status": "running"})).to_string();
+    let is_renamed = Arc::clone(&renamed);
+    let name = move || if is_renamed.load(std::sync::atomic::Ordering::Relaxed) { "rack-a" } else { "pve1" };
+    let sample_response = |name: &str| ok_response(&sample(name)["data"].to_string());
+    let respond = move |request: &str| {
+        let rows = sample_resources(&json!({"status": "running"})).to_string();
         let path = request.strip_prefix("GET ")?.replace(&format!("nodes/{}/", name()), "nodes/HOST/");
         Some(match path.as_str() {
-            "cluster/resources" => well(&rows.replace("pve1", name())),
-            "cluster/status" => well("[]"),
-            "nodes/HOST/qemu/101/status/current" => of("9/qemu_101_status_current_full.json"),
-            "nodes/HOST/qemu/101/config?current=1" => of("9/qemu_101_config.json"),
-            tasks if tasks.starts_with("nodes/HOST/tasks") => well("[]"),
-            _ => refusal("9/error_500_gone_from_host.json"),
+            "cluster/resources" => ok_response(&rows.replace("pve1", name())),
+            "cluster/status" => ok_response("[]"),
+            "nodes/HOST/qemu/101/status/current" => sample_response("9/qemu_101_status_current_full.json"),
+            "nodes/HOST/qemu/101/config?current=1" => sample_response("9/qemu_101_config.json"),
+            tasks if tasks.starts_with("nodes/HOST/tasks") => ok_response("[]"),
+            _ => error_response("9/error_500_gone_from_host.json"),
         })
     };
-    let pve = Pve::new(answer).await;
-    let guest = guest(&pve, Some(101), None);
-    assert_eq!(machine(&guest, true).await.unwrap().host, "pve1");
+    let pve = ProxmoxStub::new(respond).await;
+    let guest = vm_handle(&pve, Some(101), None);
+    assert_eq!(probe_vm(&guest, true).await.unwrap().host, "pve1");
     renamed.store(true, std::sync::atomic::Ordering::Relaxed);
-    let host = async || machine(&guest, true).await.map(|machine| machine.host);
-    let until = AwakeInstant::now() + WITHIN;
-    // The result of a round is used for a moment.
+    let host = async || probe_vm(&guest, true).await.map(|machine| machine.host);
+    let deadline = AwakeInstant::now() + TIMEOUT;
+    // A round is cached briefly.
     while host().await != Ok("rack-a".to_owned()) {
-        assert!(AwakeInstant::now() < until, "{:?}", host().await);
+        assert!(AwakeInstant::now() < deadline, "{:?}", host().await);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test]
-async fn defib_finds_itself_among_the_guests_of_a_host_and_on_the_host() {
+async fn detects_own_guest_or_host() {
     let container = json!({"type": "lxc", "vmid": 301, "node": "pve1", "name": "tools.example", "status": "running", "template": 0});
-    let own = |name: &str, uuid: Option<&str>, mac: &str| Own {
+    let identity = |name: &str, uuid: Option<&str>, mac: &str| LocalMachineIdentity {
         name: Some(name.to_owned()),
         uuid: uuid.map(str::to_owned),
         macs: vec![mac.to_owned()],
     };
-    let (other, vm) = ("02:00:00:00:09:09", DefibLocation::Vm { id: 101, name: "cp1".to_owned() });
+    let (other_mac, vm) = ("02:00:00:00:09:09", DefibLocation::Vm { id: 101, name: "cp1".to_owned() });
     let in_container = DefibLocation::Container { id: 301, name: "tools.example".to_owned() };
-    for (own, address, expected) in [
-        (own("x", None, "02:00:00:00:01:01"), "192.0.2.11", Some(vm.clone())),
-        (own("x", OWN, other), "192.0.2.11", Some(vm)),
-        (own("tools", None, "02:00:00:00:03:01"), "192.0.2.11", Some(in_container)),
+    for (local, address, expected) in [
+        (identity("x", None, "02:00:00:00:01:01"), "192.0.2.11", Some(vm.clone())),
+        (identity("x", NODE_UUID, other_mac), "192.0.2.11", Some(vm)),
+        (identity("tools", None, "02:00:00:00:03:01"), "192.0.2.11", Some(in_container)),
         // Another user's container has the same name.
-        (own("tools", None, other), "192.0.2.11", None),
-        (own("pve1", None, other), "127.0.0.1", Some(DefibLocation::Host)),
+        (identity("tools", None, other_mac), "192.0.2.11", None),
+        (identity("pve1", None, other_mac), "127.0.0.1", Some(DefibLocation::Host)),
     ] {
-        let mut all = resources(&json!({"status": "running", "cpu": 0.5}));
-        all.as_array_mut().unwrap().push(container.clone());
-        let pve = pve_with(all, json!([{"type": "node", "name": "pve1", "online": 1, "ip": address}])).await;
-        let named = own.name.clone();
-        assert_eq!(host(&pve, own).await.defib_location, expected, "{named:?} {address}");
-        let asked = pve.asked().iter().filter(|asked| asked.contains("lxc/301/config")).count();
-        assert_eq!(asked, usize::from(named.as_deref() == Some("tools")), "no other container is read");
+        let mut resources = sample_resources(&json!({"status": "running", "cpu": 0.5}));
+        resources.as_array_mut().unwrap().push(container.clone());
+        let pve = stub_with(resources, json!([{"type": "node", "name": "pve1", "online": 1, "ip": address}])).await;
+        let hostname = local.name.clone();
+        assert_eq!(probe_host(&pve, local).await.defib_location, expected, "{hostname:?} {address}");
+        let request = pve.requests().iter().filter(|request| request.contains("lxc/301/config")).count();
+        assert_eq!(request, usize::from(hostname.as_deref() == Some("tools")), "no other container is read");
     }
 }
 
 #[test]
-fn a_figure_whose_machine_does_not_grow_older_is_none() {
-    let read =
-        || -> Resources { serde_json::from_value(resources(&json!({"status": "running", "cpu": 0.5}))).unwrap() };
-    let cpu = |before_s: u64, uptime_s: u64| {
+fn metric_is_stale_while_uptime_stands_still() {
+    let read = || -> ProxmoxResources {
+        serde_json::from_value(sample_resources(&json!({"status": "running", "cpu": 0.5}))).unwrap()
+    };
+    let cpu = |elapsed_s: u64, uptime_s: u64| {
         let since = AwakeInstant::now();
-        let before = BTreeMap::from([("101".to_owned(), (Duration::from_secs(uptime_s), since))]);
-        let round = Round::of(read(), Cluster::default(), since + Duration::from_secs(before_s), &before);
-        round.cpu(round.machine(101).unwrap())
+        let previous = BTreeMap::from([("101".to_owned(), (Duration::from_secs(uptime_s), since))]);
+        let round = ProxmoxRound::new(
+            read(),
+            ProxmoxClusterStatus::default(),
+            since + Duration::from_secs(elapsed_s),
+            &previous,
+        );
+        round.guest_cpu(round.vm(101).unwrap())
     };
     // The uptime in the sample is 3000 s.
     assert_eq!((cpu(40, 2_990), cpu(20, 3_000), cpu(40, 3_000)), (Some(0.5), Some(0.5), None));
 }
 
-fn task(kind: &str, began_s: i64, end: Option<&str>, guest: &str) -> Task {
-    let upid = format!("UPID:pve1:00000001:00000001:{began_s:08X}:{kind}:{guest}:root@pam:");
-    let (status, exit) = end.map_or(("running", Value::Null), |end| ("stopped", end.into()));
+fn task(kind: &str, started_s: i64, exit_status: Option<&str>, guest: &str) -> ProxmoxTask {
+    let upid = format!("UPID:pve1:00000001:00000001:{started_s:08X}:{kind}:{guest}:root@pam:");
+    let (status, exit) = exit_status.map_or(("running", Value::Null), |exit_status| ("stopped", exit_status.into()));
     serde_json::from_value(json!({"upid": upid, "status": status, "exitstatus": exit})).unwrap()
 }
 
 #[test]
-fn who_stopped_a_machine_is_told_by_what_happened_and_not_by_a_name() {
-    let own = |kind: &str, began_s, end| vec![task(kind, began_s, end, "101")];
-    let whole = |kind: &str, began_s, end| vec![task(kind, began_s, end, "")];
-    let (person, ok) = (VmStopInitiator::User("root@pam".to_owned()), Some("OK"));
-    let down = [whole("startall", 1_300, ok), whole("stopall", 990, ok)].concat();
+fn stop_cause_depends_on_tasks_not_on_user() {
+    let vm_tasks = |kind: &str, started_s, exit_status| vec![task(kind, started_s, exit_status, "101")];
+    let host_tasks = |kind: &str, started_s, exit_status| vec![task(kind, started_s, exit_status, "")];
+    let (operator, ok) = (VmStopInitiator::User("root@pam".to_owned()), Some("OK"));
+    let host_reboot = [host_tasks("startall", 1_300, ok), host_tasks("stopall", 990, ok)].concat();
     let cases = [
-        (own("qmshutdown", 1_000, ok), vec![], None, person.clone()),
-        (own("qmstop", 1_000, ok), down.clone(), None, VmStopInitiator::Host),
-        (own("qmstop", 1_000, ok), whole("stopall", 990, ok), None, person.clone()),
-        (own("qmrollback", 1_000, ok), vec![], None, person.clone()),
-        (own("qmstop", 100_000, ok), down, None, person),
-        (own("qmstop", 1_000, Some("VM is locked (backup)")), vec![], None, VmStopInitiator::Guest),
-        (own("qmstart", 1_000, ok), vec![], None, VmStopInitiator::Guest),
-        (vec![], whole("startall", 2_000, None), None, VmStopInitiator::Host),
+        (vm_tasks("qmshutdown", 1_000, ok), vec![], None, operator.clone()),
+        (vm_tasks("qmstop", 1_000, ok), host_reboot.clone(), None, VmStopInitiator::Host),
+        (vm_tasks("qmstop", 1_000, ok), host_tasks("stopall", 990, ok), None, operator.clone()),
+        (vm_tasks("qmrollback", 1_000, ok), vec![], None, operator.clone()),
+        (vm_tasks("qmstop", 100_000, ok), host_reboot, None, operator),
+        (vm_tasks("qmstop", 1_000, Some("VM is locked (backup)")), vec![], None, VmStopInitiator::Guest),
+        (vm_tasks("qmstart", 1_000, ok), vec![], None, VmStopInitiator::Guest),
+        (vec![], host_tasks("startall", 2_000, None), None, VmStopInitiator::Host),
         (vec![], vec![], Some("stopped"), VmStopInitiator::HaManager),
         (vec![], vec![], Some("started"), VmStopInitiator::Guest),
     ];
-    for (own, whole, ha, expected) in cases {
-        assert_eq!(stopped_by(&own, &whole, ha), expected, "{own:?} {whole:?}");
+    for (vm_tasks, host_tasks, ha, expected) in cases {
+        assert_eq!(stopped_by(&vm_tasks, &host_tasks, ha), expected, "{vm_tasks:?} {host_tasks:?}");
     }
 }

@@ -1,55 +1,59 @@
-//! The virtual machine of a worker. The round that is asked anyway has its host and its state.
+//! Finds the virtual machine of a worker. Its host and state come from the round that is fetched anyway.
 
 use defib_base::awake_time::AwakeInstant;
 use defib_engine::observation::WorkerVm;
 
-use super::Datacenter;
-use super::api::{self, Vm};
-use super::machine::state;
-use super::round::Round;
-use super::stopped::stopped_by;
+use super::ProxmoxDriver;
+use super::api::{self, VmRef};
+use super::round::ProxmoxRound;
+use super::stop_cause::stopped_by;
+use super::vm::parse_vm_state;
 
-impl Datacenter {
-    /// See [`Driver::worker`](super::Driver::worker).
+impl ProxmoxDriver {
+    /// See [`HypervisorDriver::probe_worker`](super::HypervisorDriver::probe_worker).
     pub(super) async fn worker_vm(
         &self,
         name: &str,
         uuid: Option<&str>,
-        closely: bool,
-        until: AwakeInstant,
+        bypass_cache: bool,
+        deadline: AwakeInstant,
     ) -> Option<WorkerVm> {
-        let round = self.round(false, until).await.ok()?;
-        let guest = self.find(&round, name, uuid, until).await?;
+        let round = self.current_round(false, deadline).await.ok()?;
+        let guest = self.find_worker_guest(&round, name, uuid, deadline).await?;
         let (id, host) = (guest.id, guest.host.as_str());
-        let mut vm = WorkerVm { id, host: host.to_owned(), state: state(&guest.state), ..WorkerVm::default() };
-        if closely && vm.state.is_off() {
-            // Without this right the list of tasks is empty, as if nobody had stopped it.
-            let (watch, _) = self.client.rights(until).await.ok()?;
-            let (own, all) =
-                tokio::join!(self.client.tasks(host, Some(id), until), self.client.tasks(host, None, until));
-            let tasks = own.ok().zip(all.ok()).filter(|_| watch.has("Sys.Audit", &format!("/nodes/{host}")));
-            vm.stopped_by = tasks.map(|(own, all)| stopped_by(&own, &all, guest.ha.as_deref()));
-        } else if closely && round.is_busy(host) {
-            let status = self.client.vm(Vm { host, id }, until).await.ok().flatten();
+        let mut vm = WorkerVm { id, host: host.to_owned(), state: parse_vm_state(&guest.state), ..WorkerVm::default() };
+        if bypass_cache && vm.state.is_off() {
+            // Without this privilege the task list is empty, as if nobody had stopped the VM.
+            let (watch, _) = self.client.permissions(deadline).await.ok()?;
+            let (vm_tasks, host_tasks) =
+                tokio::join!(self.client.tasks(host, Some(id), deadline), self.client.tasks(host, None, deadline));
+            let tasks = vm_tasks
+                .ok()
+                .zip(host_tasks.ok())
+                .filter(|_| watch.has_privilege("Sys.Audit", &format!("/nodes/{host}")));
+            vm.stopped_by =
+                tasks.map(|(vm_tasks, host_tasks)| stopped_by(&vm_tasks, &host_tasks, guest.ha_state.as_deref()));
+        } else if bypass_cache && round.is_busy(host) {
+            let status = self.client.vm(VmRef { host, id }, deadline).await.ok().flatten();
             vm.pressure_cpu_percent = status.and_then(|status| status.pressure_cpu_percent);
         }
         Some(vm)
     }
 
-    /// The only machine with this UUID, or else the only one of this name.
-    async fn find<'a>(
+    /// Returns the only VM with this UUID, or else the only one with this name.
+    async fn find_worker_guest<'a>(
         &self,
-        round: &'a Round,
+        round: &'a ProxmoxRound,
         name: &str,
         uuid: Option<&str>,
-        until: AwakeInstant,
-    ) -> Option<&'a api::Guest> {
-        let only = |mut found: Vec<&'a api::Guest>| found.pop().filter(|_| found.is_empty());
-        let identities = self.identities(round, until).await.unwrap_or_default();
-        let its = |guest: &&api::Guest| {
-            uuid.is_some() && identities.get(&guest.id).and_then(|one| one.uuid.as_deref()) == uuid
+        deadline: AwakeInstant,
+    ) -> Option<&'a api::ProxmoxGuest> {
+        let single = |mut found: Vec<&'a api::ProxmoxGuest>| found.pop().filter(|_| found.is_empty());
+        let identities = self.load_identities(round, deadline).await.unwrap_or_default();
+        let has_uuid = |guest: &&api::ProxmoxGuest| {
+            uuid.is_some() && identities.get(&guest.id).and_then(|identity| identity.uuid.as_deref()) == uuid
         };
-        only(round.machines().filter(its).collect())
-            .or_else(|| only(round.machines().filter(|guest| guest.name.as_deref() == Some(name)).collect()))
+        single(round.vms().filter(has_uuid).collect())
+            .or_else(|| single(round.vms().filter(|guest| guest.name.as_deref() == Some(name)).collect()))
     }
 }

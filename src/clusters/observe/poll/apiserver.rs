@@ -1,136 +1,137 @@
-//! One API server, asked directly: is it ready, and if not, is its process healthy?
+//! Probes one API server directly: its readiness and, if it is not ready, its liveness.
 //!
-//! While the server is ready, defib asks only `/readyz`, with one request over the held connection: a ready server is
-//! alive. If the server is not ready, or does not answer for a moment, defib also asks `/livez`, without the etcd
-//! check, so that the answer is about the process alone.
+//! While the server is ready, only `/readyz` is requested, once over the cached connection: a ready server is alive. If
+//! the server is not ready or is slow to respond, `/livez` is requested too, without the etcd check, so that the result
+//! is about the process alone.
 //!
 //! The checks behind `/readyz` wait up to 2 s each for etcd, one after the other. If `/readyz` does not answer in time
 //! and `/livez` does, the server is alive and not ready. defib repeats `/livez` during that wait, because the server
 //! may stop answering then.
 //!
-//! The requests beside an unanswered `/readyz` use a second connection. defib makes it at that moment and keeps it
-//! during the wait. So no request queues behind the late answer, and an unhealthy server gets one extra handshake a
-//! round. A failure of that connection shows what failed: the machine, the process, or its answer.
+//! Requests concurrent with a pending `/readyz` use a second connection, which is opened then and kept during the wait.
+//! No request queues behind the late response, and an unhealthy server gets one extra handshake per probe. A failure of
+//! that connection shows what failed: the machine, the process, or its response.
 
 use defib_base::awake_time::{AwakeInstant, sleep, sleep_until};
 use defib_engine::observation::{ApiserverStatus, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, TimeoutStage};
 
-use crate::client::kubernetes::{Answer, Connection, Kubernetes, Shown};
-use crate::client::{Trouble, detail};
-use crate::observe::patience::Deadlines;
+use crate::client::kubernetes::{ApiServerClient, ApiServerConnection, ApiServerResponse, PresentedCertificate};
+use crate::client::{ProbeError, sanitize_detail};
+use crate::observe::adaptive_timeout::ProbeDeadlines;
 
-const LIVE: &str = "/livez?exclude=etcd";
+const LIVEZ_PATH: &str = "/livez?exclude=etcd";
 /// The plain form is enough: a failure names its checks anyway.
-const READY: &str = "/readyz";
+const READYZ_PATH: &str = "/readyz";
 
-/// At most this many failing checks are named. Kubernetes has some forty, and further names add nothing.
-const NAMES_MAX: usize = 16;
+/// Maximum number of failing checks reported. Kubernetes has about forty, and further names add nothing.
+const MAX_FAILING_CHECKS: usize = 16;
 
-/// Stands in place of the names if `/readyz` did not answer in time.
-const NO_ANSWER: &str = "no answer in time";
+/// Reported instead of the check names if `/readyz` timed out.
+const READYZ_TIMED_OUT: &str = "no answer in time";
 
-/// `/readyz` gets this fraction of the time for a first answer, before defib also asks `/livez`.
-const ALONE: u32 = 3;
+/// `/livez` is requested once `/readyz` has been pending for the first-response deadline divided by this number.
+const LIVEZ_DELAY_DIVISOR: u32 = 3;
 
-/// Probes one API server. For `/readyz` and `/livez` 200 and 500 are answers; every other status is a failure.
-pub async fn poll(client: &Kubernetes, kind: ProbeKind, deadlines: Deadlines) -> ProbeOutcome {
-    let answer = match kind {
-        ProbeKind::ApiserverVersion => version(client, deadlines).await.map(ProbeData::ApiserverVersion),
-        _ => ask(client, deadlines).await.map(ProbeData::Apiserver),
+/// Probes one API server. For `/readyz` and `/livez`, 200 and 500 are valid results; any other status is a failure.
+pub async fn poll(client: &ApiServerClient, kind: ProbeKind, deadlines: ProbeDeadlines) -> ProbeOutcome {
+    let result = match kind {
+        ProbeKind::ApiserverVersion => fetch_version(client, deadlines).await.map(ProbeData::ApiserverVersion),
+        _ => check_health(client, deadlines).await.map(ProbeData::Apiserver),
     };
-    answer.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }
 
-async fn version(client: &Kubernetes, deadlines: Deadlines) -> Result<String, Trouble> {
-    let answer = client.get("/version", AwakeInstant::now() + deadlines.whole).await?;
-    if answer.status == 200 { version_in(&answer.body) } else { Err(answer.into_failure().into()) }
+async fn fetch_version(client: &ApiServerClient, deadlines: ProbeDeadlines) -> Result<String, ProbeError> {
+    let response = client.get("/version", AwakeInstant::now() + deadlines.total).await?;
+    if response.status == 200 { parse_version(&response.body) } else { Err(response.into_failure().into()) }
 }
 
-fn version_in(body: &str) -> Result<String, Trouble> {
-    let told: Option<serde_json::Value> = serde_json::from_str(body).ok();
-    let version = told.as_ref().and_then(|told| told["gitVersion"].as_str());
-    version.map(detail).ok_or_else(|| ProbeFailure::Malformed("it names no version".to_owned()).into())
+fn parse_version(body: &str) -> Result<String, ProbeError> {
+    let json: Option<serde_json::Value> = serde_json::from_str(body).ok();
+    let version = json.as_ref().and_then(|json| json["gitVersion"].as_str());
+    version.map(sanitize_detail).ok_or_else(|| ProbeFailure::Malformed("it names no version".to_owned()).into())
 }
 
-async fn ask(client: &Kubernetes, deadlines: Deadlines) -> Result<ApiserverStatus, Trouble> {
-    let began = AwakeInstant::now();
-    let (sign_by, until) = (began + deadlines.sign, began + deadlines.whole);
-    let ready = client.get(READY, until);
+async fn check_health(client: &ApiServerClient, deadlines: ProbeDeadlines) -> Result<ApiserverStatus, ProbeError> {
+    let started = AwakeInstant::now();
+    let (first_response_by, until) = (started + deadlines.first_response, started + deadlines.total);
+    let ready = client.get(READYZ_PATH, until);
     tokio::pin!(ready);
-    let mut other = None;
-    let beside = async {
-        sleep_until(began + deadlines.sign / ALONE).await;
-        sign(client, &mut other, sign_by).await
+    let mut second_connection = None;
+    let livez = async {
+        sleep_until(started + deadlines.first_response / LIVEZ_DELAY_DIVISOR).await;
+        request_livez(client, &mut second_connection, first_response_by).await
     };
-    let beside = tokio::select! {
+    let livez = tokio::select! {
         biased;
-        answer = &mut ready => {
-            let mut facts = readiness(answer?, began)?;
+        response = &mut ready => {
+            let mut facts = parse_readyz(response?, started)?;
             if !facts.ready {
-                facts.live = match client.get(LIVE, (AwakeInstant::now() + deadlines.sign).min(until)).await {
-                    Ok(answer) => live(answer)?.live,
+                facts.live = match client.get(LIVEZ_PATH, (AwakeInstant::now() + deadlines.first_response).min(until)).await {
+                    Ok(response) => parse_livez(response)?.live,
                     // The server answered a moment ago, so it is not dead. But nothing shows that it is healthy.
-                    Err(Trouble::Failed(ProbeFailure::Timeout(_))) => false,
-                    Err(trouble) => return Err(trouble),
+                    Err(ProbeError::Failed(ProbeFailure::Timeout(_))) => false,
+                    Err(error) => return Err(error),
                 };
             }
             return Ok(facts);
         }
-        live = beside => match live {
+        live = livez => match live {
             Ok(facts) => facts,
-            Err(failed @ Trouble::Failed(_)) => return Err(failed),
-            // A problem with the second connection on our own side says nothing about the first. Then only the first
-            // counts.
-            Err(Trouble::Unknown(_)) => return readiness(ready.await?, began),
+            Err(failure @ ProbeError::Failed(_)) => return Err(failure),
+            // A local error on the second connection says nothing about the first, so wait for the first.
+            Err(ProbeError::Unknown(_)) => return parse_readyz(ready.await?, started),
         },
     };
     // The server may stop answering while defib still waits for `/readyz`. So defib keeps asking `/livez`.
-    let silence = async {
+    let livez_failure = async {
         loop {
-            sleep(deadlines.sign).await;
-            let by = AwakeInstant::now() + deadlines.sign;
-            if by >= until {
+            sleep(deadlines.first_response).await;
+            let livez_by = AwakeInstant::now() + deadlines.first_response;
+            if livez_by >= until {
                 return std::future::pending().await;
             }
-            match sign(client, &mut other, by).await {
+            match request_livez(client, &mut second_connection, livez_by).await {
                 // The server answered, even if only with an error status.
-                Ok(_) | Err(Trouble::Unknown(_) | Trouble::Failed(ProbeFailure::Status { .. })) => {}
-                Err(Trouble::Failed(failed)) => return failed,
+                Ok(_) | Err(ProbeError::Unknown(_) | ProbeError::Failed(ProbeFailure::Status { .. })) => {}
+                Err(ProbeError::Failed(failure)) => return failure,
             }
         }
     };
-    let answer = tokio::select! {
+    let response = tokio::select! {
         biased;
-        answer = &mut ready => answer,
-        failed = silence => return Err(failed.into()),
+        response = &mut ready => response,
+        failure = livez_failure => return Err(failure.into()),
     };
-    match answer {
-        Ok(answer) => {
-            let facts = readiness(answer, began)?;
-            Ok(ApiserverStatus { live: facts.ready || beside.live, ..facts })
+    match response {
+        Ok(response) => {
+            let facts = parse_readyz(response, started)?;
+            Ok(ApiserverStatus { live: facts.ready || livez.live, ..facts })
         }
-        Err(Trouble::Failed(ProbeFailure::Timeout(TimeoutStage::Response))) => {
-            Ok(ApiserverStatus { failing_checks: vec![NO_ANSWER.to_owned()], latency: began.elapsed(), ..beside })
-        }
-        Err(trouble) => Err(trouble),
+        Err(ProbeError::Failed(ProbeFailure::Timeout(TimeoutStage::Response))) => Ok(ApiserverStatus {
+            failing_checks: vec![READYZ_TIMED_OUT.to_owned()],
+            latency: started.elapsed(),
+            ..livez
+        }),
+        Err(error) => Err(error),
     }
 }
 
-/// Asks `/livez` over a second connection.
-async fn sign(
-    client: &Kubernetes,
-    other: &mut Option<Connection>,
-    by: AwakeInstant,
-) -> Result<ApiserverStatus, Trouble> {
-    live(client.get_over(other, LIVE, by).await?)
+/// Requests `/livez` over the second connection.
+async fn request_livez(
+    client: &ApiServerClient,
+    second_connection: &mut Option<ApiServerConnection>,
+    livez_by: AwakeInstant,
+) -> Result<ApiserverStatus, ProbeError> {
+    parse_livez(client.get_with_connection(second_connection, LIVEZ_PATH, livez_by).await?)
 }
 
-/// The facts from `/readyz`. Of liveness it only shows that a ready server is alive.
-fn readiness(answer: Answer, asked: AwakeInstant) -> Result<ApiserverStatus, Trouble> {
-    let took = asked.elapsed();
-    let (ready, answer) = verdict(answer)?;
-    let Shown { sha256: certificate_sha256, not_after: certificate_not_after } = answer.certificate;
-    let failing = if ready { Vec::new() } else { failing(&answer.body) };
+/// Converts a `/readyz` response. Sets `parse_livez` only if the server is ready.
+fn parse_readyz(response: ApiServerResponse, started: AwakeInstant) -> Result<ApiserverStatus, ProbeError> {
+    let took = started.elapsed();
+    let (ready, response) = health_status(response)?;
+    let PresentedCertificate { sha256: certificate_sha256, not_after: certificate_not_after } = response.certificate;
+    let failing = if ready { Vec::new() } else { failing_checks(&response.body) };
     Ok(ApiserverStatus {
         ready,
         live: ready,
@@ -141,27 +142,27 @@ fn readiness(answer: Answer, asked: AwakeInstant) -> Result<ApiserverStatus, Tro
     })
 }
 
-/// The facts from `/livez`. It shows nothing of readiness.
-fn live(answer: Answer) -> Result<ApiserverStatus, Trouble> {
-    let (live, answer) = verdict(answer)?;
-    let Shown { sha256: certificate_sha256, not_after: certificate_not_after } = answer.certificate;
+/// Converts a `/livez` response. Does not determine readiness.
+fn parse_livez(response: ApiServerResponse) -> Result<ApiserverStatus, ProbeError> {
+    let (live, response) = health_status(response)?;
+    let PresentedCertificate { sha256: certificate_sha256, not_after: certificate_not_after } = response.certificate;
     Ok(ApiserverStatus { live, certificate_sha256, certificate_not_after, ..ApiserverStatus::default() })
 }
 
-fn verdict(answer: Answer) -> Result<(bool, Answer), Trouble> {
-    match answer.status {
-        200 => Ok((true, answer)),
-        500 => Ok((false, answer)),
-        _ => Err(answer.into_failure().into()),
+fn health_status(response: ApiServerResponse) -> Result<(bool, ApiServerResponse), ProbeError> {
+    match response.status {
+        200 => Ok((true, response)),
+        500 => Ok((false, response)),
+        _ => Err(response.into_failure().into()),
     }
 }
 
-/// The names in lines such as `[-]etcd failed: reason withheld`, in their order.
-fn failing(body: &str) -> Vec<String> {
+/// Returns the check names in lines such as `[-]etcd failed: reason withheld`, in order.
+fn failing_checks(body: &str) -> Vec<String> {
     body.lines()
         .filter_map(|line| line.trim().strip_prefix("[-]")?.split_whitespace().next())
-        .take(NAMES_MAX)
-        .map(detail)
+        .take(MAX_FAILING_CHECKS)
+        .map(sanitize_detail)
         .collect()
 }
 
@@ -173,60 +174,65 @@ mod tests {
     fn names_the_failing_checks() {
         let body = "[+]ping ok\n[+]log ok\n[-]etcd failed: reason withheld\n[-]etcd-readiness failed: reason withheld\n\
                     [+]poststarthook/start-apiextensions-informers ok\n[+]informer-sync excluded: ok\nreadyz check failed\n";
-        assert_eq!(failing(body), ["etcd", "etcd-readiness"]);
-        assert!(failing("ok").is_empty());
-        assert!(failing("").is_empty());
+        assert_eq!(failing_checks(body), ["etcd", "etcd-readiness"]);
+        assert!(failing_checks("ok").is_empty());
+        assert!(failing_checks("").is_empty());
     }
 
     /// Failures as API servers of these versions reported them. Their lists of passed checks differ most.
     #[test]
-    fn names_the_failing_checks_of_several_generations() {
-        let body = |passed: &[&str], failed: &[&str], last: &str| {
+    fn names_failing_checks_of_several_versions() {
+        let body = |passed: &[&str], failed_checks: &[&str], last: &str| {
             let passed = passed.iter().map(|check| format!("[+]{check} ok\n"));
-            let failed = failed.iter().map(|check| format!("[-]{check} failed: reason withheld\n"));
-            passed.chain(failed).collect::<String>() + last
+            let failed_checks = failed_checks.iter().map(|check| format!("[-]{check} failed: reason withheld\n"));
+            passed.chain(failed_checks).collect::<String>() + last
         };
         let old = ["poststarthook/rbac/bootstrap-roles", "poststarthook/ca-registration"];
         let hooks = ["ping", "log", "etcd", "poststarthook/generic-apiserver-start-informers"];
-        assert_eq!(failing(&body(&hooks, &old, "healthz check failed\n")), old, "1.17");
+        assert_eq!(failing_checks(&body(&hooks, &old, "healthz check failed\n")), old, "1.17");
         let etcd = ["etcd"];
         let hooks =
             ["ping", "log", "poststarthook/start-kube-apiserver-admission-initializer", "autoregister-completion"];
-        assert_eq!(failing(&body(&hooks, &etcd, "readyz check failed\n")), etcd, "1.18");
+        assert_eq!(failing_checks(&body(&hooks, &etcd, "readyz check failed\n")), etcd, "1.18");
         let started =
             ["informer-sync", "poststarthook/start-apiextensions-controllers", "poststarthook/crd-informer-synced"];
         let hooks = ["ping", "log", "etcd", "etcd-readiness", "poststarthook/priority-and-fairness-filter"];
-        assert_eq!(failing(&body(&hooks, &started, "readyz check failed\n")), started, "1.31");
+        assert_eq!(failing_checks(&body(&hooks, &started, "readyz check failed\n")), started, "1.31");
         let leaving = ["shutdown"];
-        assert_eq!(failing(&body(&["ping", "log", "etcd"], &leaving, "readyz check failed\n")), leaving);
+        assert_eq!(failing_checks(&body(&["ping", "log", "etcd"], &leaving, "readyz check failed\n")), leaving);
     }
 
     #[test]
-    fn bounds_what_a_hostile_server_names() {
+    fn bounds_and_sanitizes_check_names() {
         let many = "[-]x failed\n".repeat(1_000);
-        assert_eq!(failing(&many).len(), NAMES_MAX);
+        assert_eq!(failing_checks(&many).len(), MAX_FAILING_CHECKS);
         let long = format!("[-]{}\u{1b}[2J failed", "y".repeat(10_000));
-        let names = failing(&long);
+        let names = failing_checks(&long);
         assert!(names[0].chars().count() <= 160 && !names[0].contains('\u{1b}'));
-        assert!(failing("[-]\n[-]   \n[ -]a failed").is_empty());
+        assert!(failing_checks("[-]\n[-]   \n[ -]a failed").is_empty());
     }
 
-    /// An answer of an API server, with some fields left out.
+    /// Uses an abridged API server response.
     #[test]
-    fn the_version_is_read_and_what_names_none_is_garbage() {
+    fn parses_version_and_rejects_body_without_one() {
         let body = "{\n  \"major\": \"1\",\n  \"gitVersion\": \"v1.34.4\",\n  \"platform\": \"linux/amd64\"\n}";
-        assert_eq!(version_in(body), Ok("v1.34.4".to_owned()));
+        assert_eq!(parse_version(body), Ok("v1.34.4".to_owned()));
         for body in ["", "ok", "[]", "{\"gitVersion\": 1}", "{\"major\": \"1\"}"] {
-            assert!(matches!(version_in(body), Err(Trouble::Failed(ProbeFailure::Malformed(_)))), "{body}");
+            assert!(matches!(parse_version(body), Err(ProbeError::Failed(ProbeFailure::Malformed(_)))), "{body}");
         }
     }
 
     #[test]
-    fn only_200_and_500_are_verdicts() {
-        let answer = |status| Answer { status, body: "b".to_owned(), certificate: Shown::default(), retry_after: None };
-        assert_eq!(verdict(answer(200)), Ok((true, answer(200))));
-        assert_eq!(verdict(answer(500)), Ok((false, answer(500))));
+    fn only_200_and_500_are_health_results() {
+        let response = |status| ApiServerResponse {
+            status,
+            body: "b".to_owned(),
+            certificate: PresentedCertificate::default(),
+            retry_after: None,
+        };
+        assert_eq!(health_status(response(200)), Ok((true, response(200))));
+        assert_eq!(health_status(response(500)), Ok((false, response(500))));
         let failure = ProbeFailure::Status { code: 429, detail: "b".to_owned() };
-        assert_eq!(verdict(answer(429)), Err(Trouble::Failed(failure)));
+        assert_eq!(health_status(response(429)), Err(ProbeError::Failed(failure)));
     }
 }

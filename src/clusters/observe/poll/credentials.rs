@@ -1,4 +1,4 @@
-//! defib's own certificates for one cluster: until when they are valid, for which roles, and why one cannot be used.
+//! Checks defib's client certificates for one cluster: their expiry, their roles, and why one is unusable.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,56 +8,62 @@ use defib_base::awake_time::AwakeInstant;
 use defib_config::NodePorts;
 use defib_engine::observation::{CredentialInfo, ProbeData, ProbeKind, ProbeOutcome};
 
-use crate::client::certificate::unix_ms;
-use crate::client::kept::{Kept, Look};
-use crate::client::talos::Endpoint;
+use crate::client::certificate::to_unix_ms;
+use crate::client::credential_cache::{CredentialCache, CredentialStatus};
+use crate::client::talos::TalosEndpoint;
 
 /// The credentials that are configured for a cluster.
 #[derive(Debug)]
-pub struct Own {
-    /// For its API servers.
-    pub kubernetes: Option<Arc<Kept>>,
-    /// For its etcd.
-    pub etcd: Option<Arc<Kept>>,
-    /// For its machines.
-    pub talos: Option<Arc<Kept>>,
-    /// The cluster's VIP, which the file of a credential should not name.
+pub struct ClusterCredentials {
+    /// For the API servers.
+    pub kubernetes: Option<Arc<CredentialCache>>,
+    /// For etcd.
+    pub etcd: Option<Arc<CredentialCache>>,
+    /// For the Talos API.
+    pub talos: Option<Arc<CredentialCache>>,
+    /// The cluster's VIP, which a credential file should not list as an endpoint.
     pub vip: Option<IpAddr>,
-    /// The ports of the servers that get these credentials.
+    /// The ports of the servers that these credentials are used with.
     pub ports: NodePorts,
 }
 
-/// Reads all of them at once. A disk that does not answer is a problem of the credential, not a failure of the probe.
-pub async fn poll(own: &Own, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+/// Reads all credentials concurrently. A hung disk is reported as a credential problem, not as a probe failure.
+pub async fn poll(credentials: &ClusterCredentials, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
     let until = AwakeInstant::now() + deadline;
-    let look = async |what: &str, kept: &Option<Arc<Kept>>, port: u16| match kept {
-        Some(kept) => Some(CredentialInfo { port: Some(port), ..credential(what, kept.look(until).await, own.vip) }),
+    let inspect = async |name: &str, cached: &Option<Arc<CredentialCache>>, port: u16| match cached {
+        Some(cached) => Some(CredentialInfo {
+            port: Some(port),
+            ..describe_credential(name, cached.check_status(until).await, credentials.vip)
+        }),
         None => None,
     };
     let (kubernetes, etcd, talos) = tokio::join!(
-        look("kubernetes", &own.kubernetes, own.ports.apiserver),
-        look("etcd", &own.etcd, own.ports.etcd),
-        look("talos", &own.talos, own.ports.talos)
+        inspect("kubernetes", &credentials.kubernetes, credentials.ports.apiserver),
+        inspect("etcd", &credentials.etcd, credentials.ports.etcd),
+        inspect("talos", &credentials.talos, credentials.ports.talos)
     );
     ProbeOutcome::Healthy(ProbeData::Credentials([kubernetes, etcd, talos].into_iter().flatten().collect()))
 }
 
-fn credential(what: &str, look: Look, vip: Option<IpAddr>) -> CredentialInfo {
-    let (certificate_file, authority_file) =
-        look.holds.files.map(|(ours, theirs)| (ours.display().to_string(), theirs.display().to_string())).unzip();
-    let address = |endpoint: &String| Endpoint::read(endpoint)?.address();
-    let names_vip = look.holds.endpoints.iter().any(|endpoint| vip.is_some() && address(endpoint) == vip);
+fn describe_credential(name: &str, inspection: CredentialStatus, vip: Option<IpAddr>) -> CredentialInfo {
+    let (certificate_file, ca_file) = inspection
+        .metadata
+        .files
+        .map(|(certificate, ca)| (certificate.display().to_string(), ca.display().to_string()))
+        .unzip();
+    let address = |endpoint: &String| TalosEndpoint::parse(endpoint)?.address();
+    let lists_vip = inspection.metadata.endpoints.iter().any(|endpoint| vip.is_some() && address(endpoint) == vip);
     CredentialInfo {
-        purpose: what.to_owned(),
-        not_after: look.holds.not_after.and_then(unix_ms),
-        problem: look.problem,
-        groups: look.holds.groups,
-        uses_vip: names_vip,
+        purpose: name.to_owned(),
+        not_after: inspection.metadata.not_after.and_then(to_unix_ms),
+        problem: inspection.problem,
+        groups: inspection.metadata.groups,
+        uses_vip: lists_vip,
         port: None,
         certificate_file,
-        ca_file: authority_file,
-        ca_not_after: look.holds.authority_not_after.and_then(unix_ms),
-        lifetime: look.holds.lifetime,
+        ca_file,
+        ca_not_after: inspection.metadata.ca_not_after.and_then(to_unix_ms),
+        lifetime: inspection.metadata.lifetime,
     }
 }
 
@@ -66,46 +72,53 @@ mod tests {
     use defib_engine::time::UnixMs;
 
     use super::*;
-    use crate::client::kept::Holds;
-    use crate::client::testing::Authority;
-    use crate::client::tls::Files;
+    use crate::client::credential_cache::CredentialMetadata;
+    use crate::client::testing::TestCa;
+    use crate::client::tls::PemCredentialLoader;
 
     #[test]
-    fn an_endpoint_is_the_virtual_address_however_it_is_written() {
-        let names = |endpoints: &[&str], vip: Option<&str>| {
+    fn detects_vip_endpoint_in_any_notation() {
+        let lists_vip = |endpoints: &[&str], vip: Option<&str>| {
             let endpoints = endpoints.iter().map(|endpoint| (*endpoint).to_owned()).collect();
-            let look = Look { holds: Holds { endpoints, ..Holds::default() }, problem: None };
-            credential("talos", look, vip.map(|vip| vip.parse().unwrap())).uses_vip
+            let inspection = CredentialStatus {
+                metadata: CredentialMetadata { endpoints, ..CredentialMetadata::default() },
+                problem: None,
+            };
+            describe_credential("talos", inspection, vip.map(|vip| vip.parse().unwrap())).uses_vip
         };
         let vip = Some("192.0.2.100");
-        assert!(names(&["192.0.2.1", "192.0.2.100"], vip) && names(&["192.0.2.100:50000"], vip));
-        assert!(names(&["https://192.0.2.100:50000"], vip) && names(&["https://192.0.2.100"], vip));
-        assert!(names(&["2001:db8::5"], Some("2001:db8::5")) && names(&["[2001:db8::5]:50000"], Some("2001:db8::5")));
-        assert!(!names(&["192.0.2.1"], vip) && !names(&["cp1.example.org"], vip) && !names(&["cp1"], None));
+        assert!(lists_vip(&["192.0.2.1", "192.0.2.100"], vip) && lists_vip(&["192.0.2.100:50000"], vip));
+        assert!(lists_vip(&["https://192.0.2.100:50000"], vip) && lists_vip(&["https://192.0.2.100"], vip));
+        assert!(
+            lists_vip(&["2001:db8::5"], Some("2001:db8::5"))
+                && lists_vip(&["[2001:db8::5]:50000"], Some("2001:db8::5"))
+        );
+        assert!(!lists_vip(&["192.0.2.1"], vip) && !lists_vip(&["cp1.example.org"], vip) && !lists_vip(&["cp1"], None));
     }
 
     #[tokio::test]
-    async fn the_good_and_the_missing_are_told_side_by_side() {
-        let folder = tempfile::tempdir().unwrap();
-        let good = Authority::new().credential(folder.path());
+    async fn reports_valid_and_missing_credentials_together() {
+        let dir = tempfile::tempdir().unwrap();
+        let good = TestCa::new().write_credential(dir.path());
         let mut missing = good.clone();
-        missing.key = folder.path().join("absent.key");
-        let kept = |credential| Some(Arc::new(Kept::new(Files::new(credential))));
+        missing.key = dir.path().join("absent.key");
+        let cached = |files| Some(Arc::new(CredentialCache::new(PemCredentialLoader::new(files))));
         let ports = NodePorts { apiserver: 6_443, etcd: 2_379, talos: 50_000 };
-        let own = Own { kubernetes: kept(&good), etcd: None, talos: kept(&missing), vip: None, ports };
-        let ProbeOutcome::Healthy(ProbeData::Credentials(found)) =
-            poll(&own, ProbeKind::Credentials, Duration::from_secs(10)).await
+        let credentials =
+            ClusterCredentials { kubernetes: cached(&good), etcd: None, talos: cached(&missing), vip: None, ports };
+        let ProbeOutcome::Healthy(ProbeData::Credentials(facts)) =
+            poll(&credentials, ProbeKind::Credentials, Duration::from_secs(10)).await
         else {
             unreachable!("it never fails")
         };
-        assert_eq!(found.len(), 2);
+        assert_eq!(facts.len(), 2);
         // 2100-12-31T00:00:00Z.
-        let end = Some(UnixMs(4_133_894_400_000));
-        assert_eq!((found[0].purpose.as_str(), found[0].not_after, &found[0].problem), ("kubernetes", end, &None));
-        assert_eq!(found[0].port, Some(6_443));
-        assert_eq!(found[0].ca_file.as_deref(), good.ca.to_str());
-        assert!(found[0].ca_not_after.is_some());
-        assert_eq!((found[1].purpose.as_str(), found[1].not_after), ("talos", None));
-        assert!(found[1].problem.as_ref().unwrap().contains("absent.key"), "{found:?}");
+        let expiry = Some(UnixMs(4_133_894_400_000));
+        assert_eq!((facts[0].purpose.as_str(), facts[0].not_after, &facts[0].problem), ("kubernetes", expiry, &None));
+        assert_eq!(facts[0].port, Some(6_443));
+        assert_eq!(facts[0].ca_file.as_deref(), good.ca.to_str());
+        assert!(facts[0].ca_not_after.is_some());
+        assert_eq!((facts[1].purpose.as_str(), facts[1].not_after), ("talos", None));
+        assert!(facts[1].problem.as_ref().unwrap().contains("absent.key"), "{facts:?}");
     }
 }

@@ -1,26 +1,30 @@
-//! etcd.status, etcd.read-serializable, etcd.read-linearizable, etcd.members, etcd.node-leases and etcd.leaders of one
-//! member.
+//! Probes one etcd member: etcd.status, etcd.read-serializable, etcd.read-linearizable, etcd.members, etcd.node-leases
+//! and etcd.leaders.
 
 use std::time::{Duration, Instant};
 
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome};
 
-use crate::client::etcd::{Member, Read};
+use crate::client::etcd::{EtcdMemberClient, ReadConsistency};
 
-/// Asks one member.
-pub async fn poll(client: &Member, kind: ProbeKind, deadline: Duration) -> ProbeOutcome {
+/// Runs one probe against one etcd member.
+pub async fn poll(client: &EtcdMemberClient, kind: ProbeKind, deadline: Duration) -> ProbeOutcome {
     let sent = Instant::now();
-    let answer = match kind {
-        ProbeKind::EtcdReadSerializable => client.read(Read::Serializable, deadline).await.map(|()| read(sent)),
-        ProbeKind::EtcdReadLinearizable => client.read(Read::Linearizable, deadline).await.map(|()| read(sent)),
+    let result = match kind {
+        ProbeKind::EtcdReadSerializable => {
+            client.read(ReadConsistency::Serializable, deadline).await.map(|()| read_facts(sent))
+        }
+        ProbeKind::EtcdReadLinearizable => {
+            client.read(ReadConsistency::Linearizable, deadline).await.map(|()| read_facts(sent))
+        }
         ProbeKind::EtcdMembers => client.members(deadline).await.map(ProbeData::EtcdMembers),
         ProbeKind::EtcdNodeLeases => client.node_leases(deadline).await.map(ProbeData::EtcdNodeLeases),
         ProbeKind::EtcdLeaders => client.leaders(deadline).await.map(ProbeData::EtcdLeaders),
         _ => client.status(deadline).await.map(ProbeData::EtcdStatus),
     };
-    answer.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
+    result.map_or_else(ProbeOutcome::from, ProbeOutcome::Healthy)
 }
 
-fn read(sent: Instant) -> ProbeData {
+fn read_facts(sent: Instant) -> ProbeData {
     ProbeData::EtcdRead { latency: sent.elapsed() }
 }

@@ -1,7 +1,7 @@
-//! etcd.metrics of one member: one scrape, summed over its peers where etcd counts by peer.
+//! The etcd.metrics probe: one scrape of one member. Per-peer metrics are summed.
 //!
-//! A metric that the member does not show is `None`. Impossible values of a counter are ignored. Not here: the
-//! comparison of two scrapes (the engine).
+//! A metric that the member does not expose is `None`. Impossible counter values are ignored. The engine compares
+//! consecutive scrapes.
 
 use std::time::Duration;
 
@@ -9,16 +9,15 @@ use defib_base::awake_time::AwakeInstant;
 use defib_base::promtext::PrometheusSample;
 use defib_engine::observation::{EtcdMetrics, HistogramSample, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome};
 
-use crate::client::exposition::Exposition;
+use crate::client::exposition::MetricsClient;
 
-/// The most buckets of a histogram; etcd's have 14 to 16.
-const BUCKETS_MAX: usize = 64;
+/// Maximum buckets per histogram. etcd's have 14 to 16.
+const MAX_BUCKETS: usize = 64;
 
-/// The most peers of a member; etcd recommends seven members at most.
-const PEERS_MAX: usize = 16;
+/// Maximum peers per member. etcd recommends at most seven members.
+const MAX_PEERS: usize = 16;
 
-/// Every sample that is read.
-const NAMES: [&str; 22] = [
+const METRIC_NAMES: [&str; 22] = [
     "etcd_disk_wal_fsync_duration_seconds_bucket",
     "etcd_disk_wal_fsync_duration_seconds_sum",
     "etcd_disk_wal_fsync_duration_seconds_count",
@@ -43,27 +42,29 @@ const NAMES: [&str; 22] = [
     "process_resident_memory_bytes",
 ];
 
-/// Scrapes once. An answer with 200 and without etcd's metrics comes from another server.
-pub async fn poll(client: &Exposition, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+/// Scrapes once. A 200 response without etcd's metrics comes from some other server.
+pub async fn poll(client: &MetricsClient, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
     let mut metrics = EtcdMetrics::default();
-    let scraped = client.scrape(&NAMES, AwakeInstant::now() + deadline, |sample| note(&mut metrics, &sample)).await;
+    let scraped = client
+        .scrape(&METRIC_NAMES, AwakeInstant::now() + deadline, |sample| record_sample(&mut metrics, &sample))
+        .await;
     match scraped {
-        Err(trouble) => trouble.into(),
+        Err(error) => error.into(),
         Ok(()) if metrics.has_leader.is_none() && metrics.fsync.buckets.is_empty() => {
             ProbeOutcome::Unhealthy(ProbeFailure::Malformed("these are no figures of etcd's".to_owned()))
         }
         Ok(()) => {
-            // Go shows a counter by peer only after it first counted. A missing counter means zero.
+            // Go exposes a per-peer counter only after its first increment, so a missing counter means zero.
             metrics.peer_sent_failures.get_or_insert(0.0);
             for histogram in [&mut metrics.fsync, &mut metrics.commit, &mut metrics.peer_round_trip] {
-                histogram.buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
+                histogram.buckets.sort_by(|left, right| left.0.total_cmp(&right.0));
             }
             ProbeOutcome::Healthy(ProbeData::EtcdMetrics(Box::new(metrics)))
         }
     }
 }
 
-fn note(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
+fn record_sample(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
     // Every value here is a count, a size or a time since 1970.
     if !sample.value.is_finite() || sample.value < 0.0 {
         return;
@@ -74,12 +75,12 @@ fn note(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
         ("etcd_network_peer_round_trip_time_seconds", &mut metrics.peer_round_trip),
     ];
     for (name, histogram) in histograms {
-        if let Some(part) = sample.name.strip_prefix(name) {
-            return add(histogram, part, sample);
+        if let Some(suffix) = sample.name.strip_prefix(name) {
+            return add_to_histogram(histogram, suffix, sample);
         }
     }
     let value = sample.value;
-    let figure = match sample.name {
+    let field = match sample.name {
         "etcd_server_has_leader" => {
             metrics.has_leader = Some(value != 0.0);
             return;
@@ -94,8 +95,8 @@ fn note(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
         }
         "etcd_network_peer_received_bytes_total" => {
             let sender = sample.label("From").and_then(|id| u64::from_str_radix(&id, 16).ok());
-            // Messages that only keep a connection open count for member 0.
-            if let Some(id) = sender.filter(|id| *id != 0 && metrics.received_bytes.len() < PEERS_MAX) {
+            // Keepalive messages are counted under member 0.
+            if let Some(id) = sender.filter(|id| *id != 0 && metrics.received_bytes.len() < MAX_PEERS) {
                 metrics.received_bytes.push((id, value));
             }
             return;
@@ -111,22 +112,22 @@ fn note(metrics: &mut EtcdMetrics, sample: &PrometheusSample<'_>) {
         "process_resident_memory_bytes" => &mut metrics.resident_bytes,
         _ => return,
     };
-    *figure = Some(value);
+    *field = Some(value);
 }
 
-/// Adds one sample to a histogram. There may be one sample a peer.
-fn add(histogram: &mut HistogramSample, part: &str, sample: &PrometheusSample<'_>) {
-    match part {
+/// Adds a sample to a histogram. There may be one sample per peer.
+fn add_to_histogram(histogram: &mut HistogramSample, suffix: &str, sample: &PrometheusSample<'_>) {
+    match suffix {
         "_sum" => histogram.sum += sample.value,
         "_count" => histogram.count += sample.value,
         _ => {
             let Some(bound) = sample.label("le").and_then(|le| le.parse::<f64>().ok()).filter(|le| !le.is_nan()) else {
                 return;
             };
-            let room = histogram.buckets.len() < BUCKETS_MAX;
-            match histogram.buckets.iter_mut().find(|(other, _)| *other == bound) {
+            let has_room = histogram.buckets.len() < MAX_BUCKETS;
+            match histogram.buckets.iter_mut().find(|(known_bound, _)| *known_bound == bound) {
                 Some((_, count)) => *count += sample.value,
-                None if room => histogram.buckets.push((bound, sample.value)),
+                None if has_room => histogram.buckets.push((bound, sample.value)),
                 None => {}
             }
         }
@@ -139,39 +140,43 @@ mod tests {
 
     use super::*;
 
-    fn read(text: &str) -> EtcdMetrics {
+    fn parse_metrics(text: &str) -> EtcdMetrics {
         let mut metrics = EtcdMetrics::default();
-        let mut scanner = MetricsScanner::new(&NAMES);
-        scanner.feed(text.as_bytes(), |sample| note(&mut metrics, &sample));
-        scanner.finish(|sample| note(&mut metrics, &sample));
+        let mut scanner = MetricsScanner::new(&METRIC_NAMES);
+        scanner.feed(text.as_bytes(), |sample| record_sample(&mut metrics, &sample));
+        scanner.finish(|sample| record_sample(&mut metrics, &sample));
         metrics
     }
 
-    /// The leader of three members, one of which had been gone for some seconds. The files lack the metrics that defib
-    /// does not read.
+    /// The fixtures are from the leader of three members, one of which had been down for some seconds. They omit the
+    /// metrics that defib does not read.
     #[test]
-    fn what_etcd_writes_is_read() {
+    fn parses_real_etcd_expositions() {
         let expositions = [
             (include_str!("../../../../tests/expositions/etcd-3.5.21.txt"), 59.0, 24_576.0),
             (include_str!("../../../../tests/expositions/etcd-3.6.16.txt"), 39.0, 24_576.0),
         ];
-        for (text, unsent, size_bytes) in expositions {
-            let told = read(text);
-            assert_eq!((told.fsync.buckets.len(), told.commit.buckets.len()), (15, 15), "{told:?}");
-            assert!(told.peer_round_trip.buckets.len() == 17 && told.peer_round_trip.count > 0.0, "{told:?}");
-            assert!(told.fsync.count > 0.0 && told.fsync.buckets.last().unwrap().1 == told.fsync.count, "{told:?}");
-            assert_eq!((told.has_leader, told.is_leader), (Some(true), Some(true)));
-            assert_eq!((told.peer_sent_failures, told.db_size_bytes), (Some(unsent), Some(size_bytes)));
-            assert_eq!(told.received_bytes.len(), 2, "{told:?}");
-            assert_eq!(told.quota_bytes, Some(2_147_483_648.0));
-            let counters = [told.leader_changes, told.heartbeat_send_failures, told.proposals_failed, told.slow_apply];
-            assert!(counters.iter().all(Option::is_some) && told.process_start_s.unwrap() > 1.7e9, "{told:?}");
+        for (text, send_failures, size_bytes) in expositions {
+            let metrics = parse_metrics(text);
+            assert_eq!((metrics.fsync.buckets.len(), metrics.commit.buckets.len()), (15, 15), "{metrics:?}");
+            assert!(metrics.peer_round_trip.buckets.len() == 17 && metrics.peer_round_trip.count > 0.0, "{metrics:?}");
+            assert!(
+                metrics.fsync.count > 0.0 && metrics.fsync.buckets.last().unwrap().1 == metrics.fsync.count,
+                "{metrics:?}"
+            );
+            assert_eq!((metrics.has_leader, metrics.is_leader), (Some(true), Some(true)));
+            assert_eq!((metrics.peer_sent_failures, metrics.db_size_bytes), (Some(send_failures), Some(size_bytes)));
+            assert_eq!(metrics.received_bytes.len(), 2, "{metrics:?}");
+            assert_eq!(metrics.quota_bytes, Some(2_147_483_648.0));
+            let counters =
+                [metrics.leader_changes, metrics.heartbeat_send_failures, metrics.proposals_failed, metrics.slow_apply];
+            assert!(counters.iter().all(Option::is_some) && metrics.process_start_s.unwrap() > 1.7e9, "{metrics:?}");
         }
     }
 
     #[test]
-    fn figures_of_several_peers_are_summed() {
-        let metrics = read(
+    fn sums_per_peer_metrics() {
+        let metrics = parse_metrics(
             r#"etcd_network_peer_round_trip_time_seconds_bucket{To="a",le="0.1"} 2
 etcd_network_peer_round_trip_time_seconds_bucket{To="a",le="+Inf"} 3
 etcd_network_peer_round_trip_time_seconds_sum{To="a"} 0.5
@@ -191,21 +196,21 @@ etcd_network_peer_sent_failures_total{To="b"} 5
     }
 
     #[test]
-    fn every_figure_is_read() {
-        let text: String = NAMES
+    fn parses_every_metric() {
+        let text: String = METRIC_NAMES
             .iter()
             .enumerate()
-            .map(|(at, name)| {
+            .map(|(index, name)| {
                 let labels = match name {
                     name if name.ends_with("_bucket") => r#"{le="+Inf"}"#,
                     name if name.ends_with("received_bytes_total") => r#"{From="1f"}"#,
                     _ => "",
                 };
-                format!("# TYPE {name} untyped\n{name}{labels} {}\n", at + 1)
+                format!("# TYPE {name} untyped\n{name}{labels} {}\n", index + 1)
             })
             .collect();
         let histogram =
-            |at: f64| HistogramSample { buckets: vec![(f64::INFINITY, at)], sum: at + 1.0, count: at + 2.0 };
+            |base: f64| HistogramSample { buckets: vec![(f64::INFINITY, base)], sum: base + 1.0, count: base + 2.0 };
         let expected = EtcdMetrics {
             fsync: histogram(1.0),
             commit: histogram(4.0),
@@ -224,19 +229,19 @@ etcd_network_peer_sent_failures_total{To="b"} 5
             received_bytes: vec![(0x1f, 21.0)],
             resident_bytes: Some(22.0),
         };
-        assert_eq!(read(&text), expected);
+        assert_eq!(parse_metrics(&text), expected);
     }
 
     #[test]
-    fn numbers_that_no_counter_has_are_passed_over_and_buckets_are_bounded() {
+    fn ignores_impossible_values_and_bounds_buckets() {
         assert_eq!(
-            read("etcd_server_quota_backend_bytes NaN\netcd_server_slow_apply_total -1\n"),
+            parse_metrics("etcd_server_quota_backend_bytes NaN\netcd_server_slow_apply_total -1\n"),
             EtcdMetrics::default()
         );
         let many: String = (0..1_000)
-            .map(|at| format!("etcd_disk_wal_fsync_duration_seconds_bucket{{le=\"{at}\"}} 1\n"))
+            .map(|index| format!("etcd_disk_wal_fsync_duration_seconds_bucket{{le=\"{index}\"}} 1\n"))
             .chain(["etcd_disk_wal_fsync_duration_seconds_bucket{le=\"NaN\"} 1\n".to_owned()])
             .collect();
-        assert_eq!(read(&many).fsync.buckets.len(), BUCKETS_MAX);
+        assert_eq!(parse_metrics(&many).fsync.buckets.len(), MAX_BUCKETS);
     }
 }

@@ -1,7 +1,7 @@
-//! What the machines have sent to defib: when each node's last line came, and what its kernel's lines say.
+//! Probes the logs that nodes sent to defib: when each node's last line arrived, and what its kernel lines report.
 //!
-//! The lines are read from defib's own disk, by the same readers as the kernel's log that Talos gives. Anybody on the
-//! network can send a line. The engine knows that, and never acts on them.
+//! The lines are read from defib's disk with the same parsers as the kernel log from the Talos API. Any host on the
+//! network can send a line, so the engine never acts on them.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::hash::BuildHasher;
@@ -16,88 +16,88 @@ use defib_engine::observation::{KernelLog, NodeName, ProbeData, ProbeKind, Probe
 use defib_engine::time::UnixMs;
 use tokio::sync::Mutex;
 
-use crate::logs::{Folder, Line, Lines, Log, Stream};
-use crate::observe::disk_errors::{self, Disks};
-use crate::observe::dmesg::{self, Kills};
-use crate::observe::stalls::{self, Stalls};
+use crate::logs::{LogDirectory, LogLine, LogReader, LogStream, NodeLog};
+use crate::observe::disk_errors::{self, DiskErrorCollector};
+use crate::observe::dmesg::{self, OomKillCollector};
+use crate::observe::kernel_stalls::{self, StallCollector};
 
-/// The kernel's lines count for this long after they came.
-const COUNT_FOR: Duration = Duration::from_secs(3_600);
-/// A duplicate is recognised within this many lines.
-const RECENT_MAX: usize = 2_048;
+/// How long kernel lines stay relevant after they arrive.
+const RELEVANCE_WINDOW: Duration = Duration::from_secs(3_600);
+/// Duplicates are detected within this many lines.
+const DEDUP_WINDOW_LINES: usize = 2_048;
 
-/// The received lines of one cluster.
+/// The received logs of one cluster.
 #[derive(Debug)]
-pub struct Received {
-    folder: Folder,
-    nodes: Vec<(NodeName, Log)>,
-    /// In the order of `nodes`. The lock allows one look at a time, however long the disk hangs.
-    readers: Arc<Mutex<Vec<KernelReader>>>,
+pub struct ReceivedLogs {
+    log_dir: LogDirectory,
+    nodes: Vec<(NodeName, NodeLog)>,
+    /// In the order of `nodes`. The lock allows one read at a time, however long the disk hangs.
+    readers: Arc<Mutex<Vec<KernelLogFollower>>>,
 }
 
-impl Received {
-    /// `None`: defib receives no logs.
+impl ReceivedLogs {
+    /// Returns `None` if the log receiver is not configured.
     #[must_use]
-    pub fn of(cluster: &ClusterConfig) -> Option<Received> {
-        let folder = Folder::beside(cluster.logs_dir.as_ref()?);
-        let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), folder.node(&cluster.name, &node.name)));
-        let readers = cluster.nodes.iter().map(|_| KernelReader::default()).collect();
-        Some(Received { nodes: nodes.collect(), folder, readers: Arc::new(Mutex::new(readers)) })
+    pub fn for_cluster(cluster: &ClusterConfig) -> Option<ReceivedLogs> {
+        let log_dir = LogDirectory::in_journal_dir(cluster.logs_dir.as_ref()?);
+        let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), log_dir.node_log(&cluster.name, &node.name)));
+        let readers = cluster.nodes.iter().map(|_| KernelLogFollower::default()).collect();
+        Some(ReceivedLogs { nodes: nodes.collect(), log_dir, readers: Arc::new(Mutex::new(readers)) })
     }
 
-    /// `None`: no receiver works now.
-    fn look(&self, readers: &mut [KernelReader], now: UnixMs) -> io::Result<Option<ShippedLogs>> {
-        let Some(since_ms) = self.folder.received_since()? else { return Ok(None) };
+    /// Returns `None` if no receiver is running.
+    fn read_facts(&self, readers: &mut [KernelLogFollower], now: UnixMs) -> io::Result<Option<ShippedLogs>> {
+        let Some(since_ms) = self.log_dir.receiving_since_ms()? else { return Ok(None) };
         let mut logs = ShippedLogs { listening_for: now.since(UnixMs(since_ms)), ..ShippedLogs::default() };
         for ((node, log), reader) in self.nodes.iter().zip(readers) {
-            let last_ms = log.last_ms()?.filter(|last_ms| *last_ms >= since_ms);
+            let last_ms = log.last_received_ms()?.filter(|last_ms| *last_ms >= since_ms);
             logs.last_line_age.extend(last_ms.map(|last_ms| (node.clone(), now.since(UnixMs(last_ms)))));
-            let said = reader.read(log, now)?;
-            logs.kernel.extend((said != KernelLog::default()).then(|| (node.clone(), said)));
+            let kernel_log = reader.read(log, now)?;
+            logs.kernel.extend((kernel_log != KernelLog::default()).then(|| (node.clone(), kernel_log)));
         }
         Ok(Some(logs))
     }
 }
 
-/// Reads the folder on a thread that may wait for the disk.
-pub async fn poll(received: &Arc<Received>, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
-    let unknown = |why: String| ProbeOutcome::Unknown(UnknownCause::LocalError(why));
-    let folder = received.folder.as_ref().display();
-    let hangs = || unknown(format!("{folder}: the disk does not answer"));
-    let Ok(mut readers) = Arc::clone(&received.readers).try_lock_owned() else { return hangs() };
-    let (own, now) = (Arc::clone(received), Clock::start().now().wall);
-    let look = tokio::task::spawn_blocking(move || own.look(&mut readers, now));
-    match awake_time::timeout(deadline, look).await {
+/// Reads the log directory on a blocking thread.
+pub async fn poll(received: &Arc<ReceivedLogs>, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+    let unknown = |reason: String| ProbeOutcome::Unknown(UnknownCause::LocalError(reason));
+    let log_dir = received.log_dir.as_ref().display();
+    let disk_timeout = || unknown(format!("{log_dir}: the disk does not answer"));
+    let Ok(mut readers) = Arc::clone(&received.readers).try_lock_owned() else { return disk_timeout() };
+    let (task_logs, now) = (Arc::clone(received), Clock::start().now().wall);
+    let task = tokio::task::spawn_blocking(move || task_logs.read_facts(&mut readers, now));
+    match awake_time::timeout(deadline, task).await {
         Ok(Ok(Ok(Some(logs)))) => ProbeOutcome::Healthy(ProbeData::Logs(logs)),
         Ok(Ok(Ok(None))) => unknown("no daemon receives logs now".to_owned()),
-        Ok(Ok(Err(error))) => unknown(format!("{folder}: {error}")),
+        Ok(Ok(Err(error))) => unknown(format!("{log_dir}: {error}")),
         Ok(Err(error)) => unknown(error.to_string()),
-        Err(_) => hangs(),
+        Err(_) => disk_timeout(),
     }
 }
 
-/// Follows one node's kernel lines. It reads each line once and keeps what the lines say, so no number of other lines
-/// displaces a cause.
+/// Follows one node's kernel log. Parses each line once and retains the result, so that no number of other lines can
+/// evict a cause.
 #[derive(Debug, Default)]
-struct KernelReader {
-    /// `None`: before the first read.
-    lines: Option<Lines>,
-    kills: Kills,
-    disks: Disks,
-    stalls: Stalls,
-    /// For each second in which lines that [matter](matters) arrived, the earliest time at which one was written.
+struct KernelLogFollower {
+    /// `None` before the first read.
+    lines: Option<LogReader>,
+    kills: OomKillCollector,
+    disks: DiskErrorCollector,
+    stalls: StallCollector,
+    /// For each second in which [relevant](matters) lines arrived, their earliest sender timestamp.
     arrivals: BTreeMap<i64, i64>,
-    /// The lines that matter are remembered separately, so that other lines do not displace them.
-    recent_causes: Recent,
-    recent_others: Recent,
+    /// Relevant lines are deduplicated separately, so that other lines do not evict them.
+    recent_causes: LineDeduplicator,
+    recent_others: LineDeduplicator,
 }
 
-impl KernelReader {
-    /// Reads the new lines, and returns what the lines of the last hour say.
-    fn read(&mut self, log: &Log, now: UnixMs) -> io::Result<KernelLog> {
-        let since_ms = now.before(COUNT_FOR).0;
-        while let Some(line) = self.lines.get_or_insert_with(|| log.since(&[Stream::Kernel], since_ms)).next() {
-            self.add(&line?);
+impl KernelLogFollower {
+    /// Reads the new lines and returns the facts from the last hour.
+    fn read(&mut self, log: &NodeLog, now: UnixMs) -> io::Result<KernelLog> {
+        let since_ms = now.before(RELEVANCE_WINDOW).0;
+        while let Some(line) = self.lines.get_or_insert_with(|| log.read_since(&[LogStream::Kernel], since_ms)).next() {
+            self.push_line(&line?);
         }
         // The parsers know only when a line was written, which may be long before it arrived.
         self.arrivals.retain(|second, _| *second >= since_ms / 1_000);
@@ -109,41 +109,42 @@ impl KernelReader {
         Ok(KernelLog { disk_errors, stalls, ..self.kills.clone().finish(&[], now.0) })
     }
 
-    fn add(&mut self, line: &Line) {
+    fn push_line(&mut self, line: &LogLine) {
         // The VIP may have moved before defib knew, and then the line is another node's.
-        let Some(text) = as_talos_gives(line).filter(|_| !line.from_vip) else { return };
-        let is_cause = is_cause(&text);
+        let Some(text) = to_dmesg_line(line).filter(|_| !line.from_vip) else { return };
+        let is_cause = reports_cause(&text);
         if is_cause {
-            let earliest_ms = self.arrivals.entry(line.at_ms / 1_000).or_insert(i64::MAX);
-            *earliest_ms = line.happened_ms().min(*earliest_ms);
-            self.disks.hear(&text);
-            self.stalls.hear(&text);
+            let earliest_ms = self.arrivals.entry(line.received_ms / 1_000).or_insert(i64::MAX);
+            *earliest_ms = line.event_time_ms().min(*earliest_ms);
+            self.disks.push_line(&text);
+            self.stalls.push_line(&text);
         }
-        // Talos sends a line to each destination, and its whole log again when its sender restarts. Kills are counted.
+        // Deduplicate, because kills are counted. Talos sends a line to each destination, and resends its whole log
+        // when its sender restarts.
         let recent = if is_cause { &mut self.recent_causes } else { &mut self.recent_others };
         if recent.insert(line) {
-            self.kills.hear(&text);
+            self.kills.push_line(&text);
             self.kills.limit_victims();
         }
     }
 }
 
-/// The hashes of the last [`RECENT_MAX`] lines.
+/// The hashes of the last [`DEDUP_WINDOW_LINES`] lines.
 #[derive(Debug, Default)]
-struct Recent {
+struct LineDeduplicator {
     order: VecDeque<u64>,
     hashes: HashSet<u64>,
 }
 
-impl Recent {
+impl LineDeduplicator {
     /// Returns whether the line is new.
-    fn insert(&mut self, line: &Line) -> bool {
+    fn insert(&mut self, line: &LogLine) -> bool {
         let hash = self.hashes.hasher().hash_one((line.kernel.as_ref().map(|kernel| kernel.seq), &line.text));
         if !self.hashes.insert(hash) {
             return false;
         }
         self.order.push_back(hash);
-        if self.order.len() > RECENT_MAX
+        if self.order.len() > DEDUP_WINDOW_LINES
             && let Some(oldest) = self.order.pop_front()
         {
             self.hashes.remove(&oldest);
@@ -152,22 +153,22 @@ impl Recent {
     }
 }
 
-/// A kernel's line in the form of Talos's `Dmesg`; `None`: it is a service's.
-fn as_talos_gives(line: &Line) -> Option<String> {
-    // A time before 1970 is not kept, and none after the line came.
-    let at = UNIX_EPOCH + Duration::from_millis(line.happened_ms().unsigned_abs());
+/// Formats a kernel line like Talos's `Dmesg`. Returns `None` for a service line.
+fn to_dmesg_line(line: &LogLine) -> Option<String> {
+    // The time is never before 1970 (such timestamps are not stored) or after the line's arrival.
+    let time = UNIX_EPOCH + Duration::from_millis(line.event_time_ms().unsigned_abs());
     let facility = &line.kernel.as_ref()?.facility;
-    Some(format!("{facility}: {}: [{}]: {}", line.level, humantime::format_rfc3339_millis(at), line.text))
+    Some(format!("{facility}: {}: [{}]: {}", line.level, humantime::format_rfc3339_millis(time), line.text))
 }
 
-/// Whether a finding can rest on this line: it is about a kill, a failing disk or a hang.
+/// Returns whether a finding can be based on this line: it reports an OOM kill, a disk error or a stall.
 #[must_use]
-pub fn matters(line: &Line) -> bool {
-    as_talos_gives(line).is_some_and(|text| is_cause(&text))
+pub fn is_relevant_line(line: &LogLine) -> bool {
+    to_dmesg_line(line).is_some_and(|text| reports_cause(&text))
 }
 
-fn is_cause(text: &str) -> bool {
-    dmesg::reads(text) || disk_errors::reads(text) || stalls::reads(text)
+fn reports_cause(text: &str) -> bool {
+    dmesg::is_relevant(text) || disk_errors::is_relevant(text) || kernel_stalls::is_relevant(text)
 }
 
 #[cfg(test)]

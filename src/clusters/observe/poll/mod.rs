@@ -1,16 +1,16 @@
-//! One file a protocol. All have the same signature: they take a client, a kind and a deadline, and return what was
-//! seen.
+//! One module per protocol. Each has a function that takes a client, a probe kind and a deadline, and returns the
+//! outcome.
 //!
-//! A poll gives the client's answer its meaning. It never fails: a remote failure is an observation, and so is a
-//! missing answer for a reason on defib's side. Not here: when to ask (`schedule`), and what follows (the engine).
+//! A probe converts the client's response into an outcome. It never returns an error: remote failures and local
+//! failures are both observations. Scheduling is in `schedule`, and diagnosis is in the engine.
 
 pub mod apiserver;
-pub mod canary;
 pub mod certificates;
 pub mod credentials;
 pub mod etcd;
 pub mod etcd_metrics;
 pub mod logs;
+pub mod network_check;
 pub mod port;
 pub mod snapshots;
 pub mod talos;

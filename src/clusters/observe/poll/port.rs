@@ -1,7 +1,7 @@
-//! A server without a credential for it: does its port take connections? defib closes the connection at once.
+//! Checks whether a server's port accepts connections when defib has no credential for it.
 //!
-//! defib starts no TLS here: etcd logs a warning for every handshake that ends without a certificate, and none for
-//! this.
+//! The connection is closed immediately, without TLS: etcd logs a warning for every handshake without a client
+//! certificate, but none for a plain connection.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use defib_engine::observation::{ProbeKind, ProbeOutcome, UnknownCause};
 
 use crate::client::failure::dial;
 
-/// Dials `address`.
+/// Connects to `address`.
 pub async fn poll(address: &SocketAddr, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
     match dial(*address, AwakeInstant::now() + deadline).await {
         Ok(_) => ProbeOutcome::Unknown(UnknownCause::NoCredential),
-        Err(trouble) => trouble.into(),
+        Err(error) => error.into(),
     }
 }
 
@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_open_port_tells_that_somebody_listens_and_a_closed_one_that_nobody_does() {
+    async fn open_port_is_unknown_and_closed_port_is_refused() {
         let listener = tokio::net::TcpListener::bind(defib_harness::reserve_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
         let poll = || poll(&address, ProbeKind::Apiserver, Duration::from_secs(1));

@@ -1,4 +1,4 @@
-//! The snapshots of etcd on this machine: the newest one, and why the last attempt failed.
+//! Probes the local etcd snapshots: the newest one, and why the last attempt failed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,25 +6,25 @@ use std::time::Duration;
 use defib_base::awake_time;
 use defib_engine::observation::{ProbeData, ProbeKind, ProbeOutcome, SnapshotStatus, UnknownCause};
 
-use crate::snapshot::SnapshotFolder;
+use crate::snapshot::SnapshotDirectory;
 
-/// Reads the folder on a thread that may wait for the disk.
-pub async fn poll(snapshots: &Arc<SnapshotFolder>, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
-    let own = Arc::clone(snapshots);
-    let look = tokio::task::spawn_blocking(move || own.look());
-    let folder = || AsRef::<std::path::Path>::as_ref(snapshots.as_ref()).display();
-    match awake_time::timeout(deadline, look).await {
+/// Reads the snapshot directory on a blocking thread.
+pub async fn poll(snapshots: &Arc<SnapshotDirectory>, _: ProbeKind, deadline: Duration) -> ProbeOutcome {
+    let task_snapshots = Arc::clone(snapshots);
+    let task = tokio::task::spawn_blocking(move || task_snapshots.read_facts());
+    let dir = || AsRef::<std::path::Path>::as_ref(snapshots.as_ref()).display();
+    match awake_time::timeout(deadline, task).await {
         Ok(Ok(Ok(snapshots))) => ProbeOutcome::Healthy(ProbeData::Snapshots(snapshots)),
-        // From a folder that cannot be read no snapshot can be restored.
+        // No snapshot can be restored from an unreadable directory.
         Ok(Ok(Err(error))) => {
-            let failed = Some(format!("{}: {error}", folder()));
+            let failed = Some(format!("{}: {error}", dir()));
             ProbeOutcome::Healthy(ProbeData::Snapshots(SnapshotStatus {
-                interval: snapshots.every(),
+                interval: snapshots.interval(),
                 newest: None,
                 last_error: failed,
             }))
         }
         Ok(Err(error)) => ProbeOutcome::Unknown(UnknownCause::LocalError(error.to_string())),
-        Err(_) => ProbeOutcome::Unknown(UnknownCause::LocalError(format!("{}: the disk does not answer", folder()))),
+        Err(_) => ProbeOutcome::Unknown(UnknownCause::LocalError(format!("{}: the disk does not answer", dir()))),
     }
 }

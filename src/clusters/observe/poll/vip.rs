@@ -1,87 +1,91 @@
-//! The VIP, always over a fresh connection: a held connection would still lead to a node that has lost the VIP.
+//! Probes the VIP, always over a new connection: a cached one would still reach a node that has lost the VIP.
 //!
-//! defib measures each stage separately. The certificate shows which node answered, because each node has its own.
-//! `/readyz` may wait for etcd, and the node may lose the VIP meanwhile. So defib keeps checking that the VIP takes
-//! connections while it waits for the answer, as often as it probes the VIP anyway.
+//! Each stage is timed separately. The certificate identifies the node that responded, because each node has its own.
+//! `/readyz` may wait for etcd, and the node may lose the VIP meanwhile, so while the response is pending, the VIP is
+//! checked for accepting connections at its normal probe interval.
 
 use defib_base::awake_time::{AwakeInstant, sleep};
 use defib_engine::observation::{ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, VipStatus};
 
-use crate::client::Trouble;
+use crate::client::ProbeError;
 use crate::client::endpoint::ControlPlaneEndpoint;
-use crate::client::kubernetes::{Answer, Connection};
-use crate::observe::patience::Deadlines;
+use crate::client::kubernetes::{ApiServerConnection, ApiServerResponse};
+use crate::observe::adaptive_timeout::ProbeDeadlines;
 
-/// Connects, asks `/readyz`, and closes. 200 and 500 are answers; every other status is a failure.
-pub async fn poll(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines) -> ProbeOutcome {
-    match ask(client, kind, deadlines).await {
+/// Connects, requests `/readyz`, and closes. 200 and 500 are valid results; any other status is a failure.
+pub async fn poll(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: ProbeDeadlines) -> ProbeOutcome {
+    match probe_vip(client, kind, deadlines).await {
         Ok(facts) => ProbeOutcome::Healthy(ProbeData::Vip(facts)),
-        Err(trouble) => trouble.into(),
+        Err(error) => error.into(),
     }
 }
 
-async fn ask(client: &ControlPlaneEndpoint, kind: ProbeKind, deadlines: Deadlines) -> Result<VipStatus, Trouble> {
-    let until = AwakeInstant::now() + deadlines.whole;
-    client.prepare(AwakeInstant::now() + deadlines.whole / 2).await;
+async fn probe_vip(
+    client: &ControlPlaneEndpoint,
+    kind: ProbeKind,
+    deadlines: ProbeDeadlines,
+) -> Result<VipStatus, ProbeError> {
+    let until = AwakeInstant::now() + deadlines.total;
+    client.prepare(AwakeInstant::now() + deadlines.total / 2).await;
     // A finished handshake shows that a node has the VIP. `/readyz` may wait for etcd.
-    let sign_by = || until.min(AwakeInstant::now() + deadlines.sign);
-    let mut connection = client.open(sign_by()).await?;
-    let leads_elsewhere = client.leads_elsewhere(&connection, sign_by()).await;
-    let mut asked = AwakeInstant::now();
-    let mut answer = readyz(client, &mut connection, (kind, deadlines), until).await;
-    match &answer {
+    let connect_deadline = || until.min(AwakeInstant::now() + deadlines.first_response);
+    let mut connection = client.open(connect_deadline()).await?;
+    let leads_elsewhere = client.reaches_other_backend(&connection, connect_deadline()).await;
+    let mut requested_at = AwakeInstant::now();
+    let mut reply = request_readyz(client, &mut connection, (kind, deadlines), until).await;
+    match &reply {
         Ok(_) if leads_elsewhere => client.confirm_load_balancer(),
         // The address has moved to another node meanwhile.
-        Err(Trouble::Failed(ProbeFailure::Reset)) if leads_elsewhere => {
-            (connection, asked) = (client.open(sign_by()).await?, AwakeInstant::now());
-            answer = readyz(client, &mut connection, (kind, deadlines), until).await;
+        Err(ProbeError::Failed(ProbeFailure::Reset)) if leads_elsewhere => {
+            (connection, requested_at) = (client.open(connect_deadline()).await?, AwakeInstant::now());
+            reply = request_readyz(client, &mut connection, (kind, deadlines), until).await;
         }
         _ => {}
     }
-    let answer = answer?.authorized()?;
-    let response = asked.elapsed();
-    if !matches!(answer.status, 200 | 500) {
-        return Err(answer.into_failure().into());
+    let reply = reply?.check_authorized()?;
+    let response_time = requested_at.elapsed();
+    if !matches!(reply.status, 200 | 500) {
+        return Err(reply.into_failure().into());
     }
     Ok(VipStatus {
-        ready: answer.status == 200,
+        ready: reply.status == 200,
         certificate_sha256: connection.certificate.sha256.clone(),
         certificate_not_after: connection.certificate.not_after,
-        connect: connection.connect,
-        handshake: connection.handshake,
-        response,
+        connect: connection.connect_time,
+        handshake: connection.handshake_time,
+        response: response_time,
     })
 }
 
-async fn readyz(
+async fn request_readyz(
     client: &ControlPlaneEndpoint,
-    connection: &mut Connection,
-    (kind, deadlines): (ProbeKind, Deadlines),
+    connection: &mut ApiServerConnection,
+    (kind, deadlines): (ProbeKind, ProbeDeadlines),
     until: AwakeInstant,
-) -> Result<Answer, Trouble> {
+) -> Result<ApiServerResponse, ProbeError> {
     tokio::select! {
         biased;
-        answer = connection.get("/readyz", until) => answer,
-        lost = lost(client, kind, deadlines, until) => Err(lost.into()),
+        reply = connection.get("/readyz", until) => reply,
+        failure = wait_for_vip_loss(client, kind, deadlines, until) => Err(failure.into()),
     }
 }
 
-/// Checks, once an interval of this kind, whether the VIP still takes connections. Ends when it does not.
-async fn lost(
+/// Checks at the probe interval that the VIP still accepts connections. Returns when it does not.
+async fn wait_for_vip_loss(
     client: &ControlPlaneEndpoint,
     kind: ProbeKind,
-    deadlines: Deadlines,
+    deadlines: ProbeDeadlines,
     until: AwakeInstant,
 ) -> ProbeFailure {
     loop {
         sleep(kind.interval()).await;
-        let by = AwakeInstant::now() + deadlines.sign;
-        if by >= until {
+        let connect_by = AwakeInstant::now() + deadlines.first_response;
+        if connect_by >= until {
             return std::future::pending().await;
         }
-        match client.open(by).await {
-            Ok(_) | Err(Trouble::Unknown(_)) => {}
-            Err(Trouble::Failed(failure)) => return failure,
+        match client.open(connect_by).await {
+            Ok(_) | Err(ProbeError::Unknown(_)) => {}
+            Err(ProbeError::Failed(failure)) => return failure,
         }
     }
 }

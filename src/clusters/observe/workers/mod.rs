@@ -1,12 +1,12 @@
-//! The probe `workers`: every node that is no control plane.
+//! The `workers` probe, which covers every node that is not a control plane node.
 //!
-//! A worker that is well gets no question. Its lease is read from etcd anyway, and the API server lists all nodes in
-//! one answer. Only a worker that is lost, or was a short time ago, is asked: one in a round, through a control plane
-//! that is well, within an allowance for all of them ([`visit`]). A source that fails changes nothing that is known;
-//! the control plane's own probes report it.
+//! A healthy worker gets no requests: its lease is read from etcd anyway, and the API server lists all nodes in one
+//! response. Only a worker that is or recently was lost is queried: one per run, through a healthy control plane node,
+//! within a budget shared by all workers ([`visit`]). A failing source leaves the known state unchanged; the control
+//! plane's own probes report the failure.
 
-mod roll;
-mod visit;
+mod registry;
+mod talos_query;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -18,294 +18,311 @@ use defib_engine::observation::{
     Observation, ProbeData, ProbeFailure, ProbeKind, ProbeOutcome, UnknownCause, WorkerMachine, WorkerVm,
 };
 
-use self::roll::{Entry, Roll};
-use self::visit::Allowance;
-use crate::client::Trouble;
-use crate::client::etcd::Member;
-use crate::client::kept::Kept;
-use crate::client::kubernetes::Kubernetes;
-use crate::client::talos::Talos;
+use self::registry::{WorkerEntry, WorkerRegistry};
+use self::talos_query::CallBudget;
+use crate::client::ProbeError;
+use crate::client::credential_cache::CredentialCache;
+use crate::client::etcd::EtcdMemberClient;
+use crate::client::kubernetes::ApiServerClient;
+use crate::client::talos::TalosClient;
 use crate::clients::ClusterClients;
-use crate::hypervisor::Driver;
+use crate::hypervisor::HypervisorDriver;
 
-/// While the leases show that all is well, the nodes are listed this often. A kubelet may renew its lease and report
-/// NotReady.
-const LIST_EVERY: Duration = Duration::from_secs(55);
-/// Without the role, defib tries again after this time. Each refusal is a line in the cluster's audit log.
-const REFUSED_FOR: Duration = Duration::from_secs(5 * 60);
-/// Without the role, this many nodes are read from etcd in one round.
-const DESCRIBED_AT_ONCE: usize = 4;
-/// What etcd and the hypervisor said about an unsteady worker is asked again after this time.
-const AGAIN_AFTER: Duration = Duration::from_secs(25);
-/// A control plane is well if the newest answers of these kinds were.
-const WELL_BY: [ProbeKind; 3] = [ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::TalosServices];
+/// Interval between node lists while all leases are healthy. A kubelet may renew its lease and still report NotReady.
+const LIST_INTERVAL: Duration = Duration::from_secs(55);
+/// Retry delay without the RBAC role. Each denial adds a line to the cluster's audit log.
+const DENIED_RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
+/// Number of Node objects read from etcd per run without the RBAC role.
+const MAX_NODE_READS: usize = 4;
+/// Interval at which an unstable worker's details are refreshed from etcd and the hypervisor.
+const DETAILS_TTL: Duration = Duration::from_secs(25);
+/// A control plane node is healthy if its newest probes of these kinds were.
+const HEALTH_PROBE_KINDS: [ProbeKind; 3] = [ProbeKind::Apiserver, ProbeKind::EtcdStatus, ProbeKind::TalosServices];
 
-/// The newest probe of each cluster, for the receiver of logs. A reload makes new probes.
-static PROBES: Mutex<BTreeMap<String, Weak<Workers>>> = Mutex::new(BTreeMap::new());
+/// The newest probe of each cluster, for the log receiver. A reload creates new probes.
+static WORKER_PROBES: Mutex<BTreeMap<String, Weak<WorkersProbe>>> = Mutex::new(BTreeMap::new());
 
-/// The workers of a cluster whose address is known, each with its name.
+/// Returns the name and address of each worker of a cluster whose address is known.
 #[must_use]
 pub fn addresses(cluster: &str) -> Vec<(String, IpAddr)> {
-    let probe = PROBES.lock().unwrap_or_else(PoisonError::into_inner).get(cluster).and_then(Weak::upgrade);
-    probe.map_or_else(Vec::new, |probe| probe.known().roll.addresses())
+    let probe = WORKER_PROBES.lock().unwrap_or_else(PoisonError::into_inner).get(cluster).and_then(Weak::upgrade);
+    probe.map_or_else(Vec::new, |probe| probe.lock_state().registry.addresses())
 }
 
-/// The workers of one cluster.
+/// Probes the workers of one cluster.
 #[derive(Debug)]
-pub(super) struct Workers {
-    planes: Vec<Plane>,
-    talos: Option<Arc<Kept>>,
-    hypervisor: Option<Arc<dyn Driver>>,
-    known: Mutex<Known>,
+pub(super) struct WorkersProbe {
+    control_planes: Vec<ControlPlaneClients>,
+    talos: Option<Arc<CredentialCache>>,
+    hypervisor: Option<Arc<dyn HypervisorDriver>>,
+    state: Mutex<WorkersProbeState>,
 }
 
-/// A control plane.
+/// The clients of one control plane node.
 #[derive(Debug)]
-struct Plane {
+struct ControlPlaneClients {
     name: String,
     talos: SocketAddr,
-    apiserver: Option<Arc<Kubernetes>>,
-    member: Option<Arc<Member>>,
+    apiserver: Option<Arc<ApiServerClient>>,
+    member: Option<Arc<EtcdMemberClient>>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
-    roll: Roll,
-    allowance: Allowance,
-    /// The nodes are not listed before this time, and whether that is because defib was refused.
-    listed: Option<(Instant, bool)>,
+struct WorkersProbeState {
+    registry: WorkerRegistry,
+    budget: CallBudget,
+    /// The earliest time of the next node list, and whether the last one was denied.
+    next_list: Option<(Instant, bool)>,
     is_list_too_large: bool,
-    /// For each control plane and kind: whether its newest answer was bad, and when one last was.
-    bad: BTreeMap<(usize, ProbeKind), (bool, Instant)>,
-    /// How an API server last failed. It is the answer until a source has told of the workers.
-    failed: Option<ProbeFailure>,
-    /// Where the search for a control plane begins.
-    turn: usize,
+    /// For each control plane node and probe kind: whether the newest probe failed, and when one last did.
+    failures: BTreeMap<(usize, ProbeKind), (bool, Instant)>,
+    /// The last API server failure. It is the probe's result until a source has reported the workers.
+    last_failure: Option<ProbeFailure>,
+    /// Start index of the search for a healthy control plane node.
+    rotation: usize,
     /// Why the last Node object in etcd could not be read.
     unreadable: Option<UnknownCause>,
 }
 
-impl Workers {
-    pub(super) fn new(cluster: &ClusterClients) -> Arc<Workers> {
+impl WorkersProbe {
+    pub(super) fn new(cluster: &ClusterClients) -> Arc<WorkersProbe> {
         let config = &cluster.config;
-        let plane = |node: &defib_config::NodeConfig| {
+        let to_clients = |node: &defib_config::NodeConfig| {
             let clients = cluster.nodes.get(&node.name);
-            Plane {
+            ControlPlaneClients {
                 name: node.name.clone(),
                 talos: SocketAddr::new(node.address, config.ports.talos),
                 apiserver: clients.and_then(|clients| clients.apiserver.clone()),
                 member: clients.and_then(|clients| clients.member.clone()),
             }
         };
-        let roll = Roll::new(config.nodes.iter().map(|node| (node.name.clone(), node.address)).collect());
-        let workers = Arc::new(Workers {
-            planes: config.nodes.iter().map(plane).collect(),
+        let registry = WorkerRegistry::new(config.nodes.iter().map(|node| (node.name.clone(), node.address)).collect());
+        let workers = Arc::new(WorkersProbe {
+            control_planes: config.nodes.iter().map(to_clients).collect(),
             talos: cluster.talos.clone(),
             hypervisor: cluster.hypervisor.clone(),
-            known: Mutex::new(Known { roll, ..Known::default() }),
+            state: Mutex::new(WorkersProbeState { registry, ..WorkersProbeState::default() }),
         });
-        let mut probes = PROBES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut probes = WORKER_PROBES.lock().unwrap_or_else(PoisonError::into_inner);
         probes.retain(|_, probe| probe.strong_count() > 0);
         probes.insert(config.name.clone(), Arc::downgrade(&workers));
         workers
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, WorkersProbeState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes note of how a control plane is.
-    pub(super) fn see(&self, Observation { target, kind, outcome: seen, .. }: &Observation) {
-        let plane = self.planes.iter().position(|plane| Some(&plane.name) == target.node());
-        let Some(plane) = plane.filter(|_| WELL_BY.contains(kind)) else { return };
-        let is_bad = match seen {
+    /// Records the health of a control plane node.
+    pub(super) fn record(&self, Observation { target, kind, outcome, .. }: &Observation) {
+        let node = self.control_planes.iter().position(|node| Some(&node.name) == target.node());
+        let Some(index) = node.filter(|_| HEALTH_PROBE_KINDS.contains(kind)) else { return };
+        let has_failed = match outcome {
             ProbeOutcome::Healthy(ProbeData::Apiserver(apiserver)) => !apiserver.ready,
             ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
             ProbeOutcome::Unhealthy(_) => true,
         };
-        let mut known = self.known();
-        if let (ProbeKind::Apiserver, ProbeOutcome::Unhealthy(failure)) = (kind, seen) {
-            known.failed = Some(failure.clone());
+        let mut state = self.lock_state();
+        if let (ProbeKind::Apiserver, ProbeOutcome::Unhealthy(failure)) = (kind, outcome) {
+            state.last_failure = Some(failure.clone());
         }
-        match known.bad.get_mut(&(plane, *kind)) {
-            _ if is_bad => drop(known.bad.insert((plane, *kind), (true, Instant::now()))),
-            Some((bad, _)) => *bad = false,
+        match state.failures.get_mut(&(index, *kind)) {
+            _ if has_failed => drop(state.failures.insert((index, *kind), (true, Instant::now()))),
+            Some((failing, _)) => *failing = false,
             None => {}
         }
     }
 
-    /// The control plane that has been well for longest. Of several, each has its turn after a failure.
-    fn well(&self) -> Option<&Plane> {
-        let known = self.known();
-        let last_bad = |plane: usize| known.bad.iter().filter(|((of, _), _)| *of == plane).map(|(_, bad)| *bad).max();
-        let in_turn = (0..self.planes.len()).map(|place| (place + known.turn) % self.planes.len());
-        let well = in_turn.filter(|plane| last_bad(*plane).is_none_or(|(bad, _)| !bad));
-        self.planes.get(well.min_by_key(|plane| last_bad(*plane))?)
+    /// Returns the control plane node that has been healthy longest. Ties rotate after each failure.
+    fn healthy_control_plane(&self) -> Option<&ControlPlaneClients> {
+        let state = self.lock_state();
+        let last_failure = |index: usize| {
+            state.failures.iter().filter(|((node_index, _), _)| *node_index == index).map(|(_, failure)| *failure).max()
+        };
+        let rotated = (0..self.control_planes.len()).map(|index| (index + state.rotation) % self.control_planes.len());
+        let healthy = rotated.filter(|index| last_failure(*index).is_none_or(|(failing, _)| !failing));
+        self.control_planes.get(healthy.min_by_key(|index| last_failure(*index))?)
     }
 
-    /// One round.
+    /// Runs the probe once.
     pub(super) async fn poll(&self, deadline: Duration) -> ProbeOutcome {
-        let (now, began) = (Instant::now(), awake_time::AwakeInstant::now());
-        let members = self.planes.iter().filter_map(|plane| plane.member.as_ref());
-        // The member that was watched longest has seen most leases move.
+        let (now, started) = (Instant::now(), awake_time::AwakeInstant::now());
+        let members = self.control_planes.iter().filter_map(|node| node.member.as_ref());
+        // The member that was watched longest has seen the most lease renewals.
         let leases = members.filter_map(|member| member.renewals(ProbeKind::EtcdNodeLeases.max_age()));
-        self.known().roll.hear_leases(leases.max_by_key(Vec::len), now);
-        let plane = self.well();
-        if let Some(plane) = plane {
-            self.list(plane, now, began + deadline / 2).await;
+        self.lock_state().registry.record_leases(leases.max_by_key(Vec::len), now);
+        let via_node = self.healthy_control_plane();
+        if let Some(via_node) = via_node {
+            self.list_nodes(via_node, now, started + deadline / 2).await;
         }
-        self.known().roll.call(now);
-        if let Some(plane) = plane {
-            self.read_control_planes(plane, now, began + deadline * 2 / 3).await;
-            self.describe(plane, now, began + deadline * 2 / 3).await;
+        self.lock_state().registry.update_states(now);
+        if let Some(via_node) = via_node {
+            self.read_control_planes(via_node, now, started + deadline * 2 / 3).await;
+            self.read_node_objects(via_node, now, started + deadline * 2 / 3).await;
         }
-        tokio::join!(self.visit(plane, now, began + deadline), self.look_beneath(now, began + deadline));
-        let known = self.known();
+        tokio::join!(
+            self.query_worker(via_node, now, started + deadline),
+            self.query_hypervisor(now, started + deadline)
+        );
+        let state = self.lock_state();
         // Without a Node object or the node list, a cordoned worker cannot be told from a lost worker.
-        if let Some(why) = known.unreadable.clone().filter(|_| !known.roll.has_list) {
-            return ProbeOutcome::Unknown(why);
+        if let Some(cause) = state.unreadable.clone().filter(|_| !state.registry.has_list) {
+            return ProbeOutcome::Unknown(cause);
         }
-        let facts = known.roll.facts(now);
-        if facts.total.is_none() && known.is_list_too_large {
+        let facts = state.registry.facts(now);
+        if facts.total.is_none() && state.is_list_too_large {
             return ProbeOutcome::Unhealthy(ProbeFailure::TooLarge);
         }
-        let never_told = facts.total.is_none() && known.listed.is_none();
-        known
-            .failed
+        let no_data = facts.total.is_none() && state.next_list.is_none();
+        state
+            .last_failure
             .clone()
-            .filter(|_| never_told)
+            .filter(|_| no_data)
             .map_or(ProbeOutcome::Healthy(ProbeData::Workers(facts)), ProbeOutcome::Unhealthy)
     }
 
-    async fn list(&self, plane: &Plane, now: Instant, until: awake_time::AwakeInstant) {
-        let waits = {
-            let known = self.known();
-            known.listed.is_some_and(|(next, refused)| now < next && (refused || known.roll.is_calm(now)))
+    async fn list_nodes(&self, via_node: &ControlPlaneClients, now: Instant, until: awake_time::AwakeInstant) {
+        let too_early = {
+            let state = self.lock_state();
+            state.next_list.is_some_and(|(next, denied)| now < next && (denied || state.registry.is_stable(now)))
         };
-        let Some(apiserver) = plane.apiserver.as_ref().filter(|_| !waits) else { return };
-        let answer = apiserver.nodes(until).await;
-        let mut known = self.known();
-        match answer {
-            Ok(list) => {
-                known.roll.hear_list(Some(list), now);
-                (known.listed, known.is_list_too_large) = (Some((now + LIST_EVERY, false)), false);
+        let Some(apiserver) = via_node.apiserver.as_ref().filter(|_| !too_early) else { return };
+        let result = apiserver.list_nodes(until).await;
+        let mut state = self.lock_state();
+        match result {
+            Ok(nodes) => {
+                state.registry.record_node_list(Some(nodes), now);
+                (state.next_list, state.is_list_too_large) = (Some((now + LIST_INTERVAL, false)), false);
             }
-            // An API server that starts refuses everybody for a second, so one refusal takes no role away.
-            Err(Trouble::Unknown(UnknownCause::Unauthorized(_)))
-                if known.listed.take().is_none_or(|(_, refused)| refused) =>
+            // A starting API server denies everyone for a second, so a single denial does not mean that the role is
+            // gone.
+            Err(ProbeError::Unknown(UnknownCause::Unauthorized(_)))
+                if state.next_list.take().is_none_or(|(_, denied)| denied) =>
             {
-                known.roll.hear_list(None, now);
-                known.listed = Some((now + REFUSED_FOR, true));
+                state.registry.record_node_list(None, now);
+                state.next_list = Some((now + DENIED_RETRY_DELAY, true));
             }
-            Err(Trouble::Failed(ProbeFailure::TooLarge)) => {
-                known.roll.hear_list(None, now);
-                (known.listed, known.is_list_too_large) = (Some((now + REFUSED_FOR, true)), true);
+            Err(ProbeError::Failed(ProbeFailure::TooLarge)) => {
+                state.registry.record_node_list(None, now);
+                (state.next_list, state.is_list_too_large) = (Some((now + DENIED_RETRY_DELAY, true)), true);
             }
-            Err(Trouble::Failed(failure)) => (known.failed, known.turn) = (Some(failure), known.turn + 1),
-            Err(Trouble::Unknown(_)) => known.turn += 1,
+            Err(ProbeError::Failed(failure)) => {
+                (state.last_failure, state.rotation) = (Some(failure), state.rotation + 1)
+            }
+            Err(ProbeError::Unknown(_)) => state.rotation += 1,
         }
     }
 
     /// Without the list, reads from etcd whether the control-plane nodes are Ready. A kubelet whose runtime has stopped
     /// still renews its lease.
-    async fn read_control_planes(&self, plane: &Plane, now: Instant, until: awake_time::AwakeInstant) {
-        let Some(member) = plane.member.as_ref().filter(|_| self.known().roll.needs_conditions(now)) else { return };
+    async fn read_control_planes(&self, via_node: &ControlPlaneClients, now: Instant, until: awake_time::AwakeInstant) {
+        let Some(member) = via_node.member.as_ref().filter(|_| self.lock_state().registry.needs_conditions(now)) else {
+            return;
+        };
         let mut conditions = BTreeMap::new();
-        for Plane { name, .. } in &self.planes {
+        for ControlPlaneClients { name, .. } in &self.control_planes {
             match member.is_node_ready(name, until.saturating_duration_since(awake_time::AwakeInstant::now())).await {
                 Ok(is_ready) => conditions.extend(is_ready.map(|is_ready| (name.clone(), is_ready))),
-                Err(Trouble::Unknown(UnknownCause::Unreadable(_))) => break,
+                Err(ProbeError::Unknown(UnknownCause::Unreadable(_))) => break,
                 Err(_) => return,
             }
         }
-        self.known().roll.hear_conditions(conditions, now + LIST_EVERY);
+        self.lock_state().registry.record_conditions(conditions, now + LIST_INTERVAL);
     }
 
-    /// Reads from etcd what the list has not said: the unsteady workers first.
-    async fn describe(&self, plane: &Plane, now: Instant, until: awake_time::AwakeInstant) {
-        let Some(member) = &plane.member else { return };
+    /// Reads from etcd the node details that the list did not provide, unstable workers first.
+    async fn read_node_objects(&self, via_node: &ControlPlaneClients, now: Instant, until: awake_time::AwakeInstant) {
+        let Some(member) = &via_node.member else { return };
         let names: Vec<String> = {
-            let roll = &mut self.known().roll;
-            let lacks = |entry: &mut Entry| {
-                let old = entry.node.as_ref().is_none_or(|(at, _)| now.duration_since(*at) >= AGAIN_AFTER);
-                old || entry.uuid.is_none() && self.hypervisor.is_some()
+            let registry = &mut self.lock_state().registry;
+            let needs_refresh = |entry: &mut WorkerEntry| {
+                let is_stale = entry.node.as_ref().is_none_or(|(at, _)| now.duration_since(*at) >= DETAILS_TTL);
+                is_stale || entry.uuid.is_none() && self.hypervisor.is_some()
             };
-            let mut names = roll.unsteady(now);
-            names.retain(|name| roll.entry(name).is_some_and(lacks));
-            names.extend(roll.undescribed().take(DESCRIBED_AT_ONCE).cloned());
+            let mut names = registry.unstable_workers(now);
+            names.retain(|name| registry.entry(name).is_some_and(needs_refresh));
+            names.extend(registry.without_node_object().take(MAX_NODE_READS).cloned());
             names
         };
-        for name in names.iter().take(DESCRIBED_AT_ONCE) {
-            let left = until.saturating_duration_since(awake_time::AwakeInstant::now());
-            let described = member.node(name, left).await;
-            match &described {
-                Ok(_) => self.known().unreadable = None,
-                Err(Trouble::Unknown(why @ UnknownCause::Unreadable(_))) => self.known().unreadable = Some(why.clone()),
+        for name in names.iter().take(MAX_NODE_READS) {
+            let remaining = until.saturating_duration_since(awake_time::AwakeInstant::now());
+            let result = member.node(name, remaining).await;
+            match &result {
+                Ok(_) => self.lock_state().unreadable = None,
+                Err(ProbeError::Unknown(cause @ UnknownCause::Unreadable(_))) => {
+                    self.lock_state().unreadable = Some(cause.clone())
+                }
                 Err(_) => {}
             }
-            let Ok(described) = described else { return };
-            let (node, uuid) = described.unwrap_or_default();
-            if let Some(entry) = self.known().roll.entry(name) {
+            let Ok(result) = result else { return };
+            let (node, uuid) = result.unwrap_or_default();
+            if let Some(entry) = self.lock_state().registry.entry(name) {
                 (entry.node, entry.uuid) = (Some((now, node)), Some(uuid));
             }
         }
     }
 
-    /// Asks the Talos of the unsteady worker that has waited longest.
-    async fn visit(&self, plane: Option<&Plane>, now: Instant, until: awake_time::AwakeInstant) -> Option<()> {
-        let (plane, credential) = (plane?, self.talos.as_ref()?);
+    /// Queries the Talos API of the unstable worker that has waited longest.
+    async fn query_worker(
+        &self,
+        via_node: Option<&ControlPlaneClients>,
+        now: Instant,
+        until: awake_time::AwakeInstant,
+    ) -> Option<()> {
+        let (via_node, credential) = (via_node?, self.talos.as_ref()?);
         let (name, address) = {
-            let known = &mut *self.known();
-            let unsteady = known.roll.unsteady(now);
+            let state = &mut *self.lock_state();
+            let unstable = state.registry.unstable_workers(now);
             let due = |name: String| {
-                let entry = known.roll.entry(&name)?;
-                let (due, address) = (entry.visit.map(|(due, _)| due), entry.address()?);
+                let entry = state.registry.entry(&name)?;
+                let (due, address) = (entry.next_query.map(|(due, _)| due), entry.address()?);
                 let is_off = entry.is_lost() && entry.vm.as_ref().is_some_and(|vm| vm.state.is_off());
                 (due.is_none_or(|due| due <= now) && !is_off).then_some((due, name, address))
             };
-            let (_, name, address) = unsteady.into_iter().filter_map(due).min_by_key(|(due, ..)| *due)?;
-            known.allowance.take(now, now + ProbeKind::Workers.deadline()).then_some((name, address))?
+            let (_, name, address) = unstable.into_iter().filter_map(due).min_by_key(|(due, ..)| *due)?;
+            state.budget.try_reserve(now, now + ProbeKind::Workers.deadline()).then_some((name, address))?
         };
-        let talos = Talos::new(Arc::clone(credential), plane.talos).passing_on_to(address);
-        let told = visit::ask(&talos, &name, until).await;
-        let mut known = self.known();
-        if told.is_none() {
-            known.allowance.give_back();
+        let talos = TalosClient::new(Arc::clone(credential), via_node.talos).proxying_to(address);
+        let machine = talos_query::query_machine(&talos, &name, until).await;
+        let mut state = self.lock_state();
+        if machine.is_none() {
+            state.budget.release_unused();
         }
-        let entry = known.roll.entry(&name)?;
-        let unanswered = if told.is_some() { 0 } else { entry.visit.map_or(0, |(_, times)| times).saturating_add(1) };
-        entry.visit = Some((now + visit::pause(unanswered), unanswered));
+        let entry = state.registry.entry(&name)?;
+        let unanswered =
+            if machine.is_some() { 0 } else { entry.next_query.map_or(0, |(_, times)| times).saturating_add(1) };
+        entry.next_query = Some((now + talos_query::backoff(unanswered), unanswered));
         let first = entry.machine.as_ref().and_then(|(_, machine)| Some(machine.status_versions?.0));
-        let told = told?;
-        // A reboot begins the count again.
-        let status_versions = told.status_versions.map(|(_, now)| (first.unwrap_or(now).min(now), now));
-        entry.machine = Some((now, WorkerMachine { status_versions, ..told }));
+        let machine = machine?;
+        // A reboot resets the version counter.
+        let status_versions = machine.status_versions.map(|(_, now)| (first.unwrap_or(now).min(now), now));
+        entry.machine = Some((now, WorkerMachine { status_versions, ..machine }));
         Some(())
     }
 
-    /// Finds the VMs of the unsteady workers, and asks about one of them in detail.
-    async fn look_beneath(&self, now: Instant, until: awake_time::AwakeInstant) -> Option<()> {
+    /// Finds the VMs of the unstable workers, and queries the hypervisor about one of them in detail.
+    async fn query_hypervisor(&self, now: Instant, until: awake_time::AwakeInstant) -> Option<()> {
         let hypervisor = self.hypervisor.as_ref()?;
-        let mut all: Vec<_> = {
-            let roll = &mut self.known().roll;
-            let names = roll.unsteady(now);
+        let mut workers: Vec<_> = {
+            let registry = &mut self.lock_state().registry;
+            let names = registry.unstable_workers(now);
             names
                 .into_iter()
-                .filter_map(|name| roll.entry(&name).map(|it| (it.looked, it.uuid.clone(), name)))
+                .filter_map(|name| registry.entry(&name).map(|entry| (entry.vm_queried_at, entry.uuid.clone(), name)))
                 .collect()
         };
-        all.sort_by_key(|(looked, ..)| *looked);
-        for (place, (looked, uuid, name)) in all.into_iter().enumerate() {
-            let closely = place == 0 && looked.is_none_or(|at| now.duration_since(at) >= AGAIN_AFTER);
-            let told = hypervisor.worker(&name, uuid.as_deref(), closely, until).await;
-            let mut known = self.known();
-            let entry = known.roll.entry(&name)?;
-            entry.looked = if closely { Some(now) } else { looked };
-            let same = |before: &WorkerVm| {
-                told.as_ref().is_none_or(|vm| (&vm.host, &vm.state) == (&before.host, &before.state))
+        workers.sort_by_key(|(queried_at, ..)| *queried_at);
+        for (index, (queried_at, uuid, name)) in workers.into_iter().enumerate() {
+            let bypass_cache = index == 0 && queried_at.is_none_or(|at| now.duration_since(at) >= DETAILS_TTL);
+            let found_vm = hypervisor.probe_worker(&name, uuid.as_deref(), bypass_cache, until).await;
+            let mut state = self.lock_state();
+            let entry = state.registry.entry(&name)?;
+            entry.vm_queried_at = if bypass_cache { Some(now) } else { queried_at };
+            let is_unchanged = |previous: &WorkerVm| {
+                found_vm.as_ref().is_none_or(|vm| (&vm.host, &vm.state) == (&previous.host, &previous.state))
             };
-            if closely && told.is_some() || !entry.vm.as_ref().is_some_and(same) {
-                entry.vm = told;
+            if bypass_cache && found_vm.is_some() || !entry.vm.as_ref().is_some_and(is_unchanged) {
+                entry.vm = found_vm;
             }
         }
         Some(())

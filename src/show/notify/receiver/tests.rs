@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::testing::{Authority, LOOPBACK, Server, serving, written};
+use crate::testing::{LOOPBACK, LoopbackServer, TestCa, tls_acceptor, write_file};
 
 const TOPIC: &str = "topic-that-is-secret";
 const TOKEN: &str = "tk_also-secret";
@@ -17,7 +17,7 @@ const TOKEN: &str = "tk_also-secret";
 /// Sends one message to a server at this address.
 async fn told(address: &str, ca: Option<&str>) -> Result<String, SendError> {
     let folder = tempfile::tempdir().unwrap();
-    let file = |name: &str, text: &str| written(folder.path(), name, text);
+    let file = |name: &str, text: &str| write_file(folder.path(), name, text);
     let to = ReceiverConfig {
         name: "phone".to_owned(),
         kind: ReceiverKind::Webhook,
@@ -82,7 +82,7 @@ async fn no_receiver_holds_us_up_and_none_learns_or_shows_a_secret() {
     let mut tried = JoinSet::new();
     for (manner, expected) in manners {
         tried.spawn(async move {
-            let server = Server::tcp(move |stream| answer(manner, stream)).await;
+            let server = LoopbackServer::tcp(move |stream| answer(manner, stream)).await;
             let began = Instant::now();
             let told = told(&format!("http://{}", server.address), None).await;
             (manner, expected, told, began.elapsed())
@@ -127,7 +127,7 @@ fn quiet_hours_silence_neither_an_outage_nor_a_call_for_a_person() {
 #[tokio::test]
 async fn who_asks_to_be_left_alone_says_for_how_long() {
     let busy = Manner::Says("HTTP/1.1 429 Slow down\r\nretry-after: 7\r\n\r\n");
-    let server = Server::tcp(move |stream| answer(busy, stream)).await;
+    let server = LoopbackServer::tcp(move |stream| answer(busy, stream)).await;
     let told = told(&format!("http://{}", server.address), None).await;
     let rest = Some(Duration::from_secs(7));
     let error = told.unwrap_err();
@@ -146,7 +146,7 @@ async fn retry_after_may_be_a_date() {
         ("HTTP/1.1 429 x\r\nretry-after: Fri, 31 Dec 2100 23:59:59 GMT\r\n\r\n", REST_MAX.as_secs()),
         ("HTTP/1.1 429 x\r\nretry-after: Sun, 06 Nov 1994 08:51:07 GMT\r\n\r\n", 0),
     ] {
-        let server = Server::tcp(move |stream| answer(Manner::Says(response), stream)).await;
+        let server = LoopbackServer::tcp(move |stream| answer(Manner::Says(response), stream)).await;
         let error = told(&format!("http://{}", server.address), None).await.unwrap_err();
         assert_eq!(error.rest(), Duration::from_secs(seconds), "{response}");
     }
@@ -170,12 +170,13 @@ fn a_login_is_taken_only_from_the_authority() {
 
 #[tokio::test]
 async fn a_certificate_must_come_from_whom_we_trust() {
-    let authority = Authority::new();
+    let authority = TestCa::new();
     let well = Manner::Says("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok");
-    let server = Server::tls(serving(&authority.issue(LOOPBACK, 2100)), move |stream| answer(well, stream)).await;
+    let server =
+        LoopbackServer::tls(tls_acceptor(&authority.issue(LOOPBACK, 2100)), move |stream| answer(well, stream)).await;
     let address = format!("https://{}", server.address);
     assert_eq!(told(&address, Some(&authority.pem)).await.unwrap(), "ok");
-    let stranger = told(&address, Some(&Authority::new().pem)).await.unwrap_err().to_string();
+    let stranger = told(&address, Some(&TestCa::new().pem)).await.unwrap_err().to_string();
     assert!(stranger.contains("unknown CA"), "{stranger}");
 }
 
@@ -210,7 +211,7 @@ async fn a_self_signed_certificate_is_its_own_authority_until_it_expires() {
     };
     let said = async |shown: &(String, String), ca: &str| {
         let well = Manner::Says("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok");
-        let server = Server::tls(serving(shown), move |stream| answer(well, stream)).await;
+        let server = LoopbackServer::tls(tls_acceptor(shown), move |stream| answer(well, stream)).await;
         told(&format!("https://{}", server.address), Some(ca)).await.map_err(|error| error.to_string())
     };
     let (own, other, old) = (made(2100), made(2100), made(2024));

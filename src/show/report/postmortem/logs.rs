@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use defib_clusters::logs::{Folder, Line, Log};
-use defib_clusters::observe::poll::logs::matters;
+use defib_clusters::logs::{LogDirectory, LogLine, NodeLog};
+use defib_clusters::observe::poll::logs::is_relevant_line;
 
 use super::words::moment;
 use crate::api::{Postmortem, Statement};
@@ -25,7 +25,7 @@ const BEFORE_MS: i64 = 15 * 60_000;
 #[must_use]
 pub fn logged(journal: &Path, report: &Postmortem) -> Vec<Statement> {
     let read = || {
-        let kept = Folder::beside(journal).kept(&report.cluster, &report.incident)?;
+        let kept = LogDirectory::in_journal_dir(journal).list_incident_logs(&report.cluster, &report.incident)?;
         kept.iter().map(|(node, log)| of_node(node, log, report.began_ms)).collect::<io::Result<Vec<_>>>()
     };
     let mut nodes: Vec<(Weight, Vec<Statement>)> = match read() {
@@ -56,9 +56,9 @@ enum Weight {
     Other,
 }
 
-fn weight(line: &Line) -> Weight {
+fn weight(line: &LogLine) -> Weight {
     match line.level.as_str() {
-        _ if matters(line) => Weight::Cause,
+        _ if is_relevant_line(line) => Weight::Cause,
         "error" | "dpanic" | "panic" | "fatal" => Weight::Error,
         "warn" => Weight::Warning,
         _ => Weight::Other,
@@ -66,29 +66,29 @@ fn weight(line: &Line) -> Weight {
 }
 
 /// The statements about one node, and the weight of its most telling line; `None`: it has no line.
-fn of_node(node: &str, log: &Log, began_ms: i64) -> io::Result<Option<(Weight, Vec<Statement>)>> {
-    let mut lines = log.lines().collect::<io::Result<Vec<Line>>>()?;
+fn of_node(node: &str, log: &NodeLog, began_ms: i64) -> io::Result<Option<(Weight, Vec<Statement>)>> {
+    let mut lines = log.read_all().collect::<io::Result<Vec<LogLine>>>()?;
     let Some(last) = lines.last().cloned() else { return Ok(None) };
     let count = if lines.len() == 1 { "1 line".to_owned() } else { format!("{} lines", lines.len()) };
-    let head = format!("{node}: defib kept {count}. The last came at {}.", moment(last.at_ms, began_ms));
-    lines.retain(|line| weight(line) < Weight::Other && line.happened_ms() >= began_ms - BEFORE_MS);
-    lines.sort_by_cached_key(|line| (weight(line), line.happened_ms().abs_diff(began_ms)));
+    let head = format!("{node}: defib kept {count}. The last came at {}.", moment(last.received_ms, began_ms));
+    lines.retain(|line| weight(line) < Weight::Other && line.event_time_ms() >= began_ms - BEFORE_MS);
+    lines.sort_by_cached_key(|line| (weight(line), line.event_time_ms().abs_diff(began_ms)));
     // A line that is repeated differs only in its figures.
     let mut seen = BTreeSet::new();
     lines.retain(|line| seen.insert(line.text.chars().filter(char::is_ascii_alphabetic).take(60).collect::<String>()));
     lines.truncate(LINES_MAX);
     let most = lines.first().map_or(Weight::Other, weight);
     lines.extend(lines.is_empty().then_some(last));
-    lines.sort_by_key(Line::happened_ms);
+    lines.sort_by_key(LogLine::event_time_ms);
     Ok(Some((most, [sentence(head)].into_iter().chain(lines.iter().map(quote)).collect())))
 }
 
 /// The line as code, so that nothing in it becomes a link, or looks like a command of ours.
-fn quote(line: &Line) -> Statement {
+fn quote(line: &LogLine) -> Statement {
     let whole = format!("[{} {}] {}", line.service, line.level, line.text).replace('`', "'");
     let cut = if whole.chars().count() > LETTERS_MAX { "…" } else { "" };
     let text = format!("`{}{cut}`", whole.chars().take(LETTERS_MAX).collect::<String>());
-    Statement { at_ms: Some(line.happened_ms()), depth: 1, text, rows: Vec::new() }
+    Statement { at_ms: Some(line.event_time_ms()), depth: 1, text, rows: Vec::new() }
 }
 
 fn sentence(text: String) -> Statement {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 
-use defib_clusters::logs::{Folder, Line, Log};
+use defib_clusters::logs::{LogDirectory, LogLine, NodeLog};
 use maud::html;
 
 use super::super::guard::in_address;
@@ -18,7 +18,7 @@ const SEARCHED_MAX: u64 = 4 << 20;
 
 /// The address of a node's page, and when its last line came in Unix milliseconds; `None`: defib has no line of it.
 pub(in super::super) fn link(journal: &Path, cluster: &str, node: &str) -> Option<(String, i64)> {
-    let last_ms = Folder::beside(journal).node(cluster, node).last_ms().ok()??;
+    let last_ms = LogDirectory::in_journal_dir(journal).node_log(cluster, node).last_received_ms().ok()??;
     Some((format!("/clusters/{}/logs/{}", in_address(cluster), in_address(node)), last_ms))
 }
 
@@ -29,7 +29,7 @@ pub(in super::super) fn page(
     grep: &str,
     (tabs, age): (&[Tab], Age),
 ) -> Option<String> {
-    let (cluster, folder) = (&watched.name, Folder::beside(journal));
+    let (cluster, folder) = (&watched.name, LogDirectory::in_journal_dir(journal));
     let own = link(journal, cluster, node);
     if node.is_empty() || own.is_none() && !watched.nodes.iter().any(|name| name == node) {
         return None;
@@ -55,7 +55,7 @@ pub(in super::super) fn page(
                 "The newest line is first. This page does not update, and searches only the newest lines. "
                 code { "defib logs " (node) " --cluster " (cluster) } " shows all. Anybody on the network can send a line."
             }
-            @match newest(&folder.node(cluster, node), grep) {
+            @match newest(&folder.node_log(cluster, node), grep) {
                 Ok(lines) if lines.is_empty() => p { "No line fits." },
                 Ok(lines) => pre { @for line in lines { (line) "\n" } },
                 Err(error) => p role="alert" { "defib cannot read the lines: " (error) },
@@ -66,11 +66,11 @@ pub(in super::super) fn page(
 }
 
 /// The newest first.
-fn newest(log: &Log, grep: &str) -> io::Result<VecDeque<Line>> {
+fn newest(log: &NodeLog, grep: &str) -> io::Result<VecDeque<LogLine>> {
     let mut newest = VecDeque::new();
-    for line in log.lines().tail(SEARCHED_MAX)? {
+    for line in log.read_all().tail(SEARCHED_MAX)? {
         let line = line?;
-        if line.has(grep) {
+        if line.contains_ignore_case(grep) {
             newest.push_front(line);
             newest.truncate(LINES_MAX);
         }

@@ -144,7 +144,7 @@ mod tests {
     use std::sync::Arc;
 
     use defib::clock::Clock;
-    use defib::observe::Observer;
+    use defib::observe::ClusterObserver;
     use defib_engine::observation::ProbeOutcome;
 
     use super::*;
@@ -161,9 +161,9 @@ mod tests {
         let (config, _) = read.expect("a configuration");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("an event loop");
         let ill = runtime.block_on(async {
-            let observer = Arc::new(Observer::new(&config.clusters, &config.network_checks, Clock::start()));
+            let observer = Arc::new(ClusterObserver::new(&config.clusters, &config.network_checks, Clock::start()));
             let mut ill = Vec::new();
-            for (target, _, kind) in observer.wishes() {
+            for (target, _, kind) in observer.probe_requests() {
                 // Twice: over a fresh connection, and over the one that is held.
                 for _ in 0..2 {
                     let seen = observer.probe(&target, kind).await.outcome;

@@ -1,5 +1,5 @@
-//! An API token, and which server certificates defib accepts. Both are read from their files each time. The files are
-//! small, and nothing depends on whether they changed.
+//! Loads an API token and the trusted server certificates. Both are read from their files each time: the files are
+//! small, and nothing depends on detecting a change.
 
 use std::sync::Arc;
 
@@ -9,13 +9,15 @@ use hyper::header::HeaderValue;
 use ring::digest::{SHA256, digest};
 use rustls::ClientConfig;
 
-use crate::client::Trouble;
-use crate::client::kept::{Access, Holds, Source};
-use crate::client::tls::{Part, TlsError, anonymous, judged, trusting, unlisted};
+use crate::client::ProbeError;
+use crate::client::credential_cache::{ClientAuth, CredentialMetadata, CredentialSource};
+use crate::client::tls::{
+    PemSource, TlsCredentialError, anonymous_client_config, custom_verifier, load_verifier, unpinned_certificate_error,
+};
 
-/// Why a token cannot be used. Without the file's path, because somebody may have written the secret there.
+/// Why a token is unusable. Omits the file's path, because someone may have put the secret there by mistake.
 #[derive(Debug, thiserror::Error)]
-pub enum TokenError {
+pub enum ProxmoxTokenError {
     /// The file with the secret cannot be read.
     #[error("the file that `token-secret-file` names cannot be read")]
     File(#[source] SecretError),
@@ -23,61 +25,65 @@ pub enum TokenError {
     #[error(
         "the first line of the file that `token-secret-file` names is no token's secret: write only its value, a UUID"
     )]
-    NoSecret,
+    InvalidSecret,
 }
 
-/// A token, and which server certificates defib accepts.
+/// An API token and the trusted server certificates.
 #[derive(Debug)]
-pub(super) struct Credential {
+pub(super) struct ProxmoxCredential {
     pub(super) token: ProxmoxTokenConfig,
     pub(super) trust: ProxmoxTrust,
 }
 
-impl Source for Credential {
-    fn read(&self) -> Result<Access, Trouble> {
-        let authorization = authorization(&self.token).map_err(Trouble::own_side)?;
-        let tls = accepting(&self.trust).map_err(Trouble::own_side)?;
-        Ok(Access { tls, authorization: Some(authorization) })
+impl CredentialSource for ProxmoxCredential {
+    fn read(&self) -> Result<ClientAuth, ProbeError> {
+        let authorization = authorization_header(&self.token).map_err(ProbeError::local)?;
+        let tls = tls_config_for(&self.trust).map_err(ProbeError::local)?;
+        Ok(ClientAuth { tls, authorization: Some(authorization) })
     }
 
-    fn holds(&self) -> Holds {
-        Holds::default()
+    fn metadata(&self) -> CredentialMetadata {
+        CredentialMetadata::default()
     }
 }
 
-/// The `Authorization` header of each request.
+/// Builds the `Authorization` header for a token.
 ///
 /// # Errors
-/// [`TokenError`]: the secret cannot be read.
-pub fn authorization(token: &ProxmoxTokenConfig) -> Result<HeaderValue, TokenError> {
-    let secret = secret::read_secret(&token.secret_file, SecretKind::Token).map_err(TokenError::File)?;
-    let said = HeaderValue::try_from(format!("PVEAPIToken={}={secret}", token.id));
-    let mut said = said.ok().filter(|_| is_uuid(&secret)).ok_or(TokenError::NoSecret)?;
-    said.set_sensitive(true);
-    Ok(said)
+/// [`ProxmoxTokenError`]: the secret cannot be read.
+pub fn authorization_header(token: &ProxmoxTokenConfig) -> Result<HeaderValue, ProxmoxTokenError> {
+    let secret = secret::read_secret(&token.secret_file, SecretKind::Token).map_err(ProxmoxTokenError::File)?;
+    let header = HeaderValue::try_from(format!("PVEAPIToken={}={secret}", token.id));
+    let mut header = header.ok().filter(|_| is_uuid(&secret)).ok_or(ProxmoxTokenError::InvalidSecret)?;
+    header.set_sensitive(true);
+    Ok(header)
 }
 
-/// TLS that accepts these server certificates.
+/// Builds a TLS configuration that accepts the trusted server certificates.
 ///
 /// # Errors
-/// [`TlsError`]: the CA cannot be read.
-pub fn accepting(trust: &ProxmoxTrust) -> Result<Arc<ClientConfig>, TlsError> {
+/// [`TlsCredentialError`]: the CA cannot be read.
+pub fn tls_config_for(trust: &ProxmoxTrust) -> Result<Arc<ClientConfig>, TlsCredentialError> {
     let verifier = match trust {
-        ProxmoxTrust::Ca(file) => trusting(&Part::File(file.clone()))?.0,
-        ProxmoxTrust::Fingerprints(listed) => {
-            let listed = listed.clone();
-            judged::by(move |leaf, _, _, _| {
-                let seen = digest(&SHA256, leaf);
-                let is_listed = listed.iter().any(|one| one == seen.as_ref());
-                if is_listed { Ok(()) } else { Err(unlisted(pairs(seen.as_ref()))) }
+        ProxmoxTrust::Ca(file) => load_verifier(&PemSource::File(file.clone()))?.0,
+        ProxmoxTrust::Fingerprints(pinned) => {
+            let pinned = pinned.clone();
+            custom_verifier::from_fn(move |leaf, _, _, _| {
+                let fingerprint = digest(&SHA256, leaf);
+                let is_pinned = pinned.iter().any(|pin| pin == fingerprint.as_ref());
+                if is_pinned {
+                    Ok(())
+                } else {
+                    Err(unpinned_certificate_error(format_fingerprint(fingerprint.as_ref())))
+                }
             })
         }
     };
-    anonymous(verifier)
+    anonymous_client_config(verifier)
 }
 
-/// A fingerprint as openssl shows it, and as the configuration contains it: `AB:CD:…`.
-fn pairs(bytes: &[u8]) -> String {
+/// Formats a fingerprint as openssl and the configuration do: `AB:CD:…`.
+fn format_fingerprint(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().join(":")
 }
 
@@ -86,25 +92,28 @@ mod tests {
     use defib_base::sanitize::format_error_chain;
 
     use super::*;
-    use crate::client::testing::written;
+    use crate::client::testing::write_file;
 
     #[test]
-    fn only_the_value_of_a_token_is_its_secret() {
+    fn secret_file_must_hold_only_the_token_value() {
         const VALUE: &str = "11111111-2222-3333-4444-555555555555";
-        let folder = tempfile::tempdir().unwrap();
-        let said = |text: &str| {
+        let directory = tempfile::tempdir().unwrap();
+        let header_for = |text: &str| {
             let token = ProxmoxTokenConfig {
                 id: "defib@pve!watch".to_owned(),
-                secret_file: written(folder.path(), "secret", text),
+                secret_file: write_file(directory.path(), "secret", text),
             };
-            authorization(&token).map_err(|error| format_error_chain(&error))
+            authorization_header(&token).map_err(|error| format_error_chain(&error))
         };
-        assert_eq!(said(&format!("\u{feff}{VALUE}\r\n")).unwrap(), format!("PVEAPIToken=defib@pve!watch={VALUE}"));
+        assert_eq!(
+            header_for(&format!("\u{feff}{VALUE}\r\n")).unwrap(),
+            format!("PVEAPIToken=defib@pve!watch={VALUE}")
+        );
         for text in
             [format!("defib@pve!watch={VALUE}"), format!("┌───────┐\n│ value │ {VALUE} │"), VALUE[1..].to_owned()]
         {
-            let said = said(&text).unwrap_err();
-            assert!(said.contains("write only") && !said.contains("2222"), "{said}");
+            let error = header_for(&text).unwrap_err();
+            assert!(error.contains("write only") && !error.contains("2222"), "{error}");
         }
     }
 }

@@ -1,7 +1,6 @@
-//! One endpoint: a host of the Proxmox cluster, by name or by address.
+//! One API endpoint: a host of the Proxmox cluster, by name or by address.
 //!
-//! An outage may include the name server. So defib remembers the last addresses of a name, and uses them while the name
-//! is not found.
+//! An outage may include DNS, so the last resolved addresses are cached and used while the name does not resolve.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,102 +17,110 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::answer::{Answer, ask};
-use crate::client::kept::Access;
-use crate::client::named::{addresses, dial_first};
-use crate::client::{Trouble, turn};
+use super::response::{ProxmoxResponse, send_request};
+use crate::client::credential_cache::ClientAuth;
+use crate::client::dns::{dial_first, resolve_host};
+use crate::client::{ProbeError, handshake_queue};
 
-/// The time to look up a name. After that it counts as not found.
-const NAME_WITHIN: Duration = Duration::from_secs(1);
+/// Timeout for resolving a name. After that, the name counts as not found.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An endpoint that did not answer comes after all others for this time.
-const SHUNNED_FOR: Duration = Duration::from_secs(60);
+/// An unresponsive endpoint is tried last for this long.
+const DEPRIORITIZED_FOR: Duration = Duration::from_secs(60);
 
-/// A problem on our own side: the name of an endpoint has no address, and never had one.
+/// A local error: the endpoint's name has never resolved.
 #[derive(Debug, thiserror::Error)]
 #[error("the name {0} is not found: does this host's DNS work?")]
-struct NoAddress(String);
+struct UnresolvedNameError(String);
 
 /// One host's API endpoint.
 #[derive(Debug)]
-pub(super) struct Endpoint {
-    at: config::ProxmoxEndpoint,
-    known: Mutex<Known>,
+pub(super) struct ProxmoxApiEndpoint {
+    settings: config::ProxmoxEndpoint,
+    state: Mutex<ProxmoxEndpointState>,
 }
 
 /// What defib has learned about the endpoint.
 #[derive(Debug, Default)]
-struct Known {
-    /// The last addresses of its name.
+struct ProxmoxEndpointState {
+    /// The addresses that the name last resolved to.
     addresses: Vec<SocketAddr>,
-    /// The host that answers there, by its name in Proxmox.
+    /// The Proxmox name of the host behind the endpoint.
     host: Option<String>,
-    /// When it last did not answer.
-    silent: Option<AwakeInstant>,
+    /// When the endpoint last failed to respond.
+    unresponsive_at: Option<AwakeInstant>,
 }
 
-impl Endpoint {
-    /// Nothing is looked up or dialled yet.
-    pub(super) fn new(at: config::ProxmoxEndpoint) -> Endpoint {
-        let address = at.host.parse().ok().map(|address: IpAddr| SocketAddr::new(address, at.port));
-        let known = Known { addresses: address.into_iter().collect(), ..Known::default() };
-        Endpoint { at, known: Mutex::new(known) }
+impl ProxmoxApiEndpoint {
+    /// Creates the endpoint without resolving or connecting.
+    pub(super) fn new(settings: config::ProxmoxEndpoint) -> ProxmoxApiEndpoint {
+        let address = settings.host.parse().ok().map(|address: IpAddr| SocketAddr::new(address, settings.port));
+        let state =
+            ProxmoxEndpointState { addresses: address.into_iter().collect(), ..ProxmoxEndpointState::default() };
+        ProxmoxApiEndpoint { settings, state: Mutex::new(state) }
     }
 
-    /// Whether this host answers there, as far as defib knows: by the host's own answer, or else by the first part of
+    /// Returns whether `host` is behind this endpoint, judging by the host's own report, or else by the first label of
     /// the endpoint's name.
-    pub(super) fn is(&self, host: &str) -> bool {
-        match &self.known().host {
-            Some(known) => known == host,
-            None => self.at.host.split('.').next() == Some(host),
+    pub(super) fn is_on_host(&self, host: &str) -> bool {
+        match &self.lock_state().host {
+            Some(name) => name == host,
+            None => self.settings.host.split('.').next() == Some(host),
         }
     }
 
     /// Whether the endpoint's name has this address.
-    pub(super) fn leads_to(&self, address: IpAddr) -> bool {
-        self.known().addresses.iter().any(|known| known.ip() == address)
+    pub(super) fn resolves_to(&self, address: IpAddr) -> bool {
+        self.lock_state().addresses.iter().any(|resolved| resolved.ip() == address)
     }
 
-    /// Takes note that this host answers there.
-    pub(super) fn learn(&self, host: &str) {
-        self.known().host = Some(host.to_owned());
+    /// Records that `host` is behind this endpoint.
+    pub(super) fn set_host(&self, host: &str) {
+        self.lock_state().host = Some(host.to_owned());
     }
 
-    /// Whether it did not answer within the last minute, and has not answered since.
-    pub(super) fn is_silent(&self) -> bool {
-        self.known().silent.is_some_and(|at| at.elapsed() < SHUNNED_FOR)
+    /// Returns whether the endpoint failed to respond within the last minute and has not responded since.
+    pub(super) fn is_unresponsive(&self) -> bool {
+        self.lock_state().unresponsive_at.is_some_and(|failed_at| failed_at.elapsed() < DEPRIORITIZED_FOR)
     }
 
     /// Sends a GET request for a path.
     ///
     /// # Errors
-    /// [`Trouble`]: no answer came by `until`.
-    pub(super) async fn get(&self, access: &Access, path: &str, until: AwakeInstant) -> Result<Answer, Trouble> {
-        let (began, request) = (AwakeInstant::now(), self.request(access, Method::GET, path, "")?);
-        let connected = self.connect(access, until).await;
-        // A problem on our own side, or a lack of time, says nothing about the endpoint.
+    /// [`ProbeError`] if no response arrived by `deadline`.
+    pub(super) async fn get(
+        &self,
+        auth: &ClientAuth,
+        path: &str,
+        deadline: AwakeInstant,
+    ) -> Result<ProxmoxResponse, ProbeError> {
+        let (started_at, request) = (AwakeInstant::now(), self.build_request(auth, Method::GET, path, "")?);
+        let connected = self.connect(auth, deadline).await;
+        // A local error, or an already expired deadline, says nothing about the endpoint.
         match &connected {
-            Ok(_) => self.known().silent = None,
-            Err(Trouble::Failed(_)) if until > began => self.known().silent = Some(AwakeInstant::now()),
+            Ok(_) => self.lock_state().unresponsive_at = None,
+            Err(ProbeError::Failed(_)) if deadline > started_at => {
+                self.lock_state().unresponsive_at = Some(AwakeInstant::now())
+            }
             Err(_) => {}
         }
-        ask(connected?, request, until).await
+        send_request(connected?, request, deadline).await
     }
 
-    /// A request with a form. The form may be empty.
+    /// Builds a request with a form body, which may be empty.
     ///
     /// # Errors
-    /// A problem on our own side.
-    pub(super) fn request(
+    /// A local error.
+    pub(super) fn build_request(
         &self,
-        access: &Access,
+        auth: &ClientAuth,
         method: Method,
         path: &str,
         form: &str,
-    ) -> Result<Request<Full<Bytes>>, Trouble> {
+    ) -> Result<Request<Full<Bytes>>, ProbeError> {
         let mut request = Request::builder()
             .uri(format!("/api2/json/{path}"))
-            .header(HOST, self.at.to_string())
+            .header(HOST, self.settings.to_string())
             .header(USER_AGENT, concat!("defib/", env!("CARGO_PKG_VERSION")));
         if method != Method::GET {
             request = request.header(CONTENT_LENGTH, form.len());
@@ -121,37 +128,41 @@ impl Endpoint {
         if !form.is_empty() {
             request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         }
-        if let Some(token) = &access.authorization {
+        if let Some(token) = &auth.authorization {
             request = request.header(AUTHORIZATION, token);
         }
-        request.method(method).body(Full::new(Bytes::from(form.to_owned()))).map_err(Trouble::own_side)
+        request.method(method).body(Full::new(Bytes::from(form.to_owned()))).map_err(ProbeError::local)
     }
 
-    /// Connects, and sends no request yet.
+    /// Opens a TLS connection without sending a request.
     ///
     /// # Errors
-    /// [`Trouble`]: how the connection failed, or that the name is not found.
-    pub(super) async fn connect(&self, access: &Access, until: AwakeInstant) -> Result<TlsStream<TcpStream>, Trouble> {
-        let stream = dial_first(&self.addresses(until).await?, until).await?;
-        let name = ServerName::try_from(self.at.host.clone()).map_err(Trouble::own_side)?;
-        let shake = TlsConnector::from(Arc::clone(&access.tls)).connect(name, stream);
-        turn::taken(until, shake, || ()).await
+    /// [`ProbeError`] if the connection fails or the name does not resolve.
+    pub(super) async fn connect(
+        &self,
+        auth: &ClientAuth,
+        deadline: AwakeInstant,
+    ) -> Result<TlsStream<TcpStream>, ProbeError> {
+        let stream = dial_first(&self.resolve(deadline).await?, deadline).await?;
+        let name = ServerName::try_from(self.settings.host.clone()).map_err(ProbeError::local)?;
+        let handshake = TlsConnector::from(Arc::clone(&auth.tls)).connect(name, stream);
+        handshake_queue::run_handshake(deadline, handshake, || ()).await
     }
 
-    async fn addresses(&self, until: AwakeInstant) -> Result<Vec<SocketAddr>, Trouble> {
-        let by = until.min(AwakeInstant::now() + NAME_WITHIN);
-        let found = timeout_at(by, addresses(&self.at.host, self.at.port)).await;
-        let mut known = self.known();
+    async fn resolve(&self, deadline: AwakeInstant) -> Result<Vec<SocketAddr>, ProbeError> {
+        let resolve_deadline = deadline.min(AwakeInstant::now() + RESOLVE_TIMEOUT);
+        let found = timeout_at(resolve_deadline, resolve_host(&self.settings.host, self.settings.port)).await;
+        let mut state = self.lock_state();
         if let Ok(Ok(found)) = found {
-            known.addresses = found;
+            state.addresses = found;
         }
-        if known.addresses.is_empty() {
-            return Err(Trouble::own_side(NoAddress(self.at.host.clone())));
+        if state.addresses.is_empty() {
+            return Err(ProbeError::local(UnresolvedNameError(self.settings.host.clone())));
         }
-        Ok(known.addresses.clone())
+        Ok(state.addresses.clone())
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_state(&self) -> MutexGuard<'_, ProxmoxEndpointState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,18 +1,18 @@
-//! One Proxmox cluster, asked over HTTPS with an API token.
+//! Client for the API of one Proxmox cluster, over HTTPS with an API token.
 //!
-//! Any host of the cluster answers for all of them. So a request goes to one endpoint. It goes to the next one if the
-//! first does not answer, or reports that the host in question does not answer. A refusal is an answer. The endpoint
-//! that answered last comes first, an endpoint on the host in question comes later, and an endpoint that did not answer
-//! a moment ago comes last. Each request has a connection of its own, because Proxmox closes an idle one after 5 s and
-//! a round comes every 10 s.
+//! Any host of the cluster answers for all of them, so a request goes to one endpoint. It fails over to the next if
+//! that endpoint does not respond or reports that the target host is unreachable. An error status counts as a response.
+//! The endpoint that responded last is tried first, an endpoint on the target host later, and one that recently did not
+//! respond last. Each request uses its own connection, because Proxmox closes idle ones after 5 s and a round comes
+//! every 10 s.
 //!
-//! One deadline covers everything, bytes and rows have a limit, and an order is sent at most once (`order`). Not here:
-//! what an answer means for a node (the driver above), and when defib asks.
+//! One deadline covers the whole call, bytes and rows are limited, and a command is sent at most once (`order`). The
+//! driver interprets the responses.
 
-mod answer;
+mod command;
 mod credential;
 mod endpoint;
-mod order;
+mod response;
 mod wire;
 
 #[cfg(test)]
@@ -25,304 +25,320 @@ use defib_config as config;
 use defib_engine::observation::{ProbeFailure, UnknownCause};
 use serde::de::DeserializeOwned;
 
-pub use self::credential::{TokenError, accepting, authorization};
-pub use self::order::{Ended, Order, OrderError};
+pub use self::command::{VmCommand, VmCommandError, VmCommandStatus};
+pub use self::credential::{ProxmoxTokenError, authorization_header, tls_config_for};
 pub use self::wire::{
-    ACT, Cluster, Guest, GuestKind, Host, HostStatus, Member, NoUpid, Resources, Rights, Role, Task, Upid, Version,
-    VmConfig, VmStatus, WATCH,
+    ACT_ROLE, ParseUpidError, ProxmoxClusterMember, ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost,
+    ProxmoxHostStatus, ProxmoxPermissions, ProxmoxResources, ProxmoxRole, ProxmoxTask, ProxmoxVersion, ProxmoxVmConfig,
+    ProxmoxVmStatus, Upid, WATCH_ROLE,
 };
-use crate::client::Trouble;
-use crate::client::kept::{Access, Kept};
-use answer::Answer;
-use credential::Credential;
-use endpoint::Endpoint;
+use crate::client::ProbeError;
+use crate::client::credential_cache::{ClientAuth, CredentialCache};
+use credential::ProxmoxCredential;
+use endpoint::ProxmoxApiEndpoint;
+use response::ProxmoxResponse;
 
 /// At most this many ZFS pools of a host are checked.
 const POOLS_MAX: usize = 4;
 
-/// The API of one Proxmox cluster.
 #[derive(Debug)]
-pub struct Proxmox {
+pub struct ProxmoxClient {
     /// In the order of the configuration; at least one.
-    endpoints: Vec<Endpoint>,
-    watch: Kept,
-    /// None: defib may send no orders.
-    act: Option<Kept>,
-    /// The id of the token that sends orders.
-    actor: String,
-    /// The endpoint that answered last.
-    good: AtomicUsize,
+    endpoints: Vec<ProxmoxApiEndpoint>,
+    watch_credential: CredentialCache,
+    /// `None` if defib may not send commands.
+    act_credential: Option<CredentialCache>,
+    /// The ID of the token that sends commands.
+    act_token_id: String,
+    /// The index of the endpoint that responded last.
+    preferred_endpoint: AtomicUsize,
 }
 
-/// The rights of the token that watches, and of the token that acts, or why those are unknown. None: there is no token
-/// that acts.
-pub type Allowed = (Rights, Option<Result<Rights, Trouble>>);
+/// The permissions of the watch token, and those of the act token or the error from reading them. `None` if there is no
+/// act token.
+pub type TokenPermissions = (ProxmoxPermissions, Option<Result<ProxmoxPermissions, ProbeError>>);
 
 /// A virtual machine and its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Vm<'a> {
-    /// The host's name.
+pub struct VmRef<'a> {
     pub host: &'a str,
-    /// The machine's id.
     pub id: u64,
 }
 
-impl Vm<'_> {
-    /// The path of `what` for this machine.
-    fn path(&self, what: &str) -> String {
-        format!("nodes/{}/qemu/{}/{what}", escaped(self.host), self.id)
+impl VmRef<'_> {
+    /// Returns the API path of `resource` for this VM.
+    fn path(&self, resource: &str) -> String {
+        format!("nodes/{}/qemu/{}/{resource}", percent_encode(self.host), self.id)
     }
 }
 
-impl Proxmox {
-    /// Opens no file and dials no server.
+impl ProxmoxClient {
+    /// Creates the client without opening files or connections.
     #[must_use]
-    pub fn new(config: &config::ProxmoxConfig) -> Proxmox {
-        let kept = |token: &config::ProxmoxTokenConfig| {
-            Kept::new(Credential { token: token.clone(), trust: config.trust.clone() })
+    pub fn new(config: &config::ProxmoxConfig) -> ProxmoxClient {
+        let cached_credential = |token: &config::ProxmoxTokenConfig| {
+            CredentialCache::new(ProxmoxCredential { token: token.clone(), trust: config.trust.clone() })
         };
-        Proxmox {
-            endpoints: config.endpoints.iter().cloned().map(Endpoint::new).collect(),
-            watch: kept(&config.read_token),
-            act: config.write_token.as_ref().map(kept),
-            actor: config.write_token.as_ref().map(|token| token.id.clone()).unwrap_or_default(),
-            good: AtomicUsize::default(),
+        ProxmoxClient {
+            endpoints: config.endpoints.iter().cloned().map(ProxmoxApiEndpoint::new).collect(),
+            watch_credential: cached_credential(&config.read_token),
+            act_credential: config.write_token.as_ref().map(cached_credential),
+            act_token_id: config.write_token.as_ref().map(|token| token.id.clone()).unwrap_or_default(),
+            preferred_endpoint: AtomicUsize::default(),
         }
     }
 
-    /// Whether this host is one of the endpoints, as far as defib knows.
+    /// Returns whether this host is known to be one of the endpoints.
     #[must_use]
-    pub fn asks(&self, host: &str) -> bool {
-        self.endpoints.iter().any(|endpoint| endpoint.is(host))
+    pub fn is_endpoint(&self, host: &str) -> bool {
+        self.endpoints.iter().any(|endpoint| endpoint.is_on_host(host))
     }
 
-    /// The version of the Proxmox that answers.
+    /// Returns the Proxmox version of the host that responds.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub async fn version(&self, until: AwakeInstant) -> Result<Version, Trouble> {
-        self.get("version", None, until).await
+    /// [`ProbeError`].
+    pub async fn version(&self, deadline: AwakeInstant) -> Result<ProxmoxVersion, ProbeError> {
+        self.get("version", None, deadline).await
     }
 
-    /// The rights of the token that watches, and of the token that acts, if there is one.
+    /// Returns the permissions of the watch token, and of the act token if there is one.
     ///
     /// # Errors
-    /// [`Trouble`] with the token that watches. A problem with the token that acts is in the result.
-    pub async fn rights(&self, until: AwakeInstant) -> Result<Allowed, Trouble> {
+    /// [`ProbeError`] for the watch token. An error for the act token is part of the result.
+    pub async fn permissions(&self, deadline: AwakeInstant) -> Result<TokenPermissions, ProbeError> {
         let path = "access/permissions";
-        let watch = self.get(path, None, until).await?;
-        let Some(act) = &self.act else { return Ok((watch, None)) };
-        let acts = async { self.ask(&act.access(until).await?, path, None, until).await?.1.data() };
-        Ok((watch, Some(acts.await)))
+        let watch = self.get(path, None, deadline).await?;
+        let Some(act) = &self.act_credential else { return Ok((watch, None)) };
+        let act_permissions = async {
+            self.get_with_failover(&act.client_auth(deadline).await?, path, None, deadline).await?.1.parse_data()
+        };
+        Ok((watch, Some(act_permissions.await)))
     }
 
-    /// All guests and hosts, as the hosts last reported them to each other.
+    /// Returns all guests and hosts, as the hosts last reported them to each other.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub async fn resources(&self, until: AwakeInstant) -> Result<Resources, Trouble> {
-        self.get("cluster/resources", None, until).await
+    /// [`ProbeError`].
+    pub async fn resources(&self, deadline: AwakeInstant) -> Result<ProxmoxResources, ProbeError> {
+        self.get("cluster/resources", None, deadline).await
     }
 
-    /// The cluster and its members, as the host that answers sees them.
+    /// Returns the cluster and its members, as the responding host sees them.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub async fn cluster(&self, until: AwakeInstant) -> Result<Cluster, Trouble> {
-        let access = self.watch.access(until).await?;
-        let (index, answer) = self.ask(&access, "cluster/status", None, until).await?;
-        let cluster: Cluster = answer.data()?;
-        for (at, endpoint) in self.endpoints.iter().enumerate() {
-            let is = |member: &&Member| {
-                (member.local && at == index) || member.address.is_some_and(|address| endpoint.leads_to(address))
+    /// [`ProbeError`].
+    pub async fn cluster_status(&self, deadline: AwakeInstant) -> Result<ProxmoxClusterStatus, ProbeError> {
+        let auth = self.watch_credential.client_auth(deadline).await?;
+        let (index, response) = self.get_with_failover(&auth, "cluster/status", None, deadline).await?;
+        let cluster: ProxmoxClusterStatus = response.parse_data()?;
+        for (position, endpoint) in self.endpoints.iter().enumerate() {
+            let is_at_endpoint = |member: &&ProxmoxClusterMember| {
+                (member.local && position == index)
+                    || member.address.is_some_and(|address| endpoint.resolves_to(address))
             };
-            if let Some(member) = cluster.members.iter().find(is) {
-                endpoint.learn(&member.name);
+            if let Some(member) = cluster.members.iter().find(is_at_endpoint) {
+                endpoint.set_host(&member.name);
             }
         }
         Ok(cluster)
     }
 
-    /// One host, as it measures itself.
+    /// Returns a host's status, as the host measures it.
     ///
     /// # Errors
-    /// [`Trouble`]. A status from 595 to 599 means that another host reports it as not answering.
-    pub async fn host(&self, host: &str, until: AwakeInstant) -> Result<HostStatus, Trouble> {
-        self.get(&format!("nodes/{}/status", escaped(host)), Some(host), until).await
+    /// [`ProbeError`]. A status from 595 to 599 means that another host reports it as not answering.
+    pub async fn host(&self, host: &str, deadline: AwakeInstant) -> Result<ProxmoxHostStatus, ProbeError> {
+        self.get(&format!("nodes/{}/status", percent_encode(host)), Some(host), deadline).await
     }
 
-    /// One virtual machine in detail. If its QEMU hangs, the answer takes more than 3 s. None: the machine is not on
-    /// that host, because it moved or was deleted.
+    /// Returns the detailed status of a VM, which takes more than 3 s if its QEMU hangs. Returns `None` if the VM is
+    /// not on that host because it moved or was deleted.
     ///
     /// # Errors
-    /// As [`Proxmox::host`].
-    pub async fn vm(&self, vm: Vm<'_>, until: AwakeInstant) -> Result<Option<VmStatus>, Trouble> {
-        there(self.get(&vm.path("status/current"), Some(vm.host), until).await)
+    /// As [`ProxmoxClient::host`].
+    pub async fn vm(&self, vm: VmRef<'_>, deadline: AwakeInstant) -> Result<Option<ProxmoxVmStatus>, ProbeError> {
+        absent_to_none(self.get(&vm.path("status/current"), Some(vm.host), deadline).await)
     }
 
-    /// The configuration of a virtual machine. None: as [`Proxmox::vm`].
+    /// Returns the configuration of a VM, or `None` as [`ProxmoxClient::vm`] does.
     ///
     /// # Errors
-    /// As [`Proxmox::host`].
-    pub async fn vm_config(&self, vm: Vm<'_>, until: AwakeInstant) -> Result<Option<VmConfig>, Trouble> {
-        there(self.get(&vm.path("config?current=1"), Some(vm.host), until).await)
+    /// As [`ProxmoxClient::host`].
+    pub async fn vm_config(
+        &self,
+        vm: VmRef<'_>,
+        deadline: AwakeInstant,
+    ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
+        absent_to_none(self.get(&vm.path("config?current=1"), Some(vm.host), deadline).await)
     }
 
-    /// The configuration of a container. None: as [`Proxmox::vm`].
+    /// Returns the configuration of a container, or `None` as [`ProxmoxClient::vm`] does.
     ///
     /// # Errors
-    /// As [`Proxmox::host`].
+    /// As [`ProxmoxClient::host`].
     pub async fn container_config(
         &self,
         host: &str,
         id: u64,
-        until: AwakeInstant,
-    ) -> Result<Option<VmConfig>, Trouble> {
-        let path = format!("nodes/{}/lxc/{id}/config?current=1", escaped(host));
-        there(self.get(&path, Some(host), until).await)
+        deadline: AwakeInstant,
+    ) -> Result<Option<ProxmoxVmConfig>, ProbeError> {
+        let path = format!("nodes/{}/lxc/{id}/config?current=1", percent_encode(host));
+        absent_to_none(self.get(&path, Some(host), deadline).await)
     }
 
-    /// The newest tasks of a host, or of one of its guests, at most 50: running tasks and finished ones.
+    /// Returns the 50 most recent tasks, running or finished, of a host or of one of its guests.
     ///
     /// # Errors
-    /// As [`Proxmox::host`].
-    pub async fn tasks(&self, host: &str, guest: Option<u64>, until: AwakeInstant) -> Result<Vec<Task>, Trouble> {
-        self.get(&tasks(host, guest), Some(host), until).await.map(|wire::Tasks(tasks)| tasks)
+    /// As [`ProxmoxClient::host`].
+    pub async fn tasks(
+        &self,
+        host: &str,
+        guest: Option<u64>,
+        deadline: AwakeInstant,
+    ) -> Result<Vec<ProxmoxTask>, ProbeError> {
+        self.get(&tasks_path(host, guest), Some(host), deadline).await.map(|wire::ProxmoxTaskList(tasks)| tasks)
     }
 
-    /// The guests whose disks a host is copying to another host now.
+    /// Returns the guests whose disks a host is currently replicating to another host.
     ///
     /// # Errors
-    /// As [`Proxmox::host`].
-    pub async fn replicated(&self, host: &str, until: AwakeInstant) -> Result<Vec<u64>, Trouble> {
-        let path = format!("nodes/{}/replication", escaped(host));
-        self.get(&path, Some(host), until).await.map(|wire::Replicated(guests)| guests)
+    /// As [`ProxmoxClient::host`].
+    pub async fn replicating_guests(&self, host: &str, deadline: AwakeInstant) -> Result<Vec<u64>, ProbeError> {
+        let path = format!("nodes/{}/replication", percent_encode(host));
+        self.get(&path, Some(host), deadline).await.map(|wire::ReplicatingGuests(guests)| guests)
     }
 
-    /// The pool of a host that ZFS is reading as a whole, to check or to restore it. At most [`POOLS_MAX`] pools are
-    /// checked.
+    /// Returns the host's ZFS pool that is being scrubbed or resilvered. Checks at most [`POOLS_MAX`] pools.
     ///
     /// # Errors
-    /// As [`Proxmox::host`]; a host without ZFS refuses.
-    pub async fn scans(&self, host: &str, until: AwakeInstant) -> Result<Option<String>, Trouble> {
-        let path = format!("nodes/{}/disks/zfs", escaped(host));
-        let wire::Pools(pools) = self.get_once(&path, host, until).await?;
+    /// As [`ProxmoxClient::host`]. A host without ZFS rejects the request.
+    pub async fn scanning_pool(&self, host: &str, deadline: AwakeInstant) -> Result<Option<String>, ProbeError> {
+        let path = format!("nodes/{}/disks/zfs", percent_encode(host));
+        let wire::ZfsPoolNames(pools) = self.get_once(&path, host, deadline).await?;
         for name in pools.into_iter().take(POOLS_MAX) {
-            let pool: wire::Pool = self.get_once(&format!("{path}/{}", escaped(&name)), host, until).await?;
-            if pool.scans {
+            let pool: wire::ZfsPoolStatus =
+                self.get_once(&format!("{path}/{}", percent_encode(&name)), host, deadline).await?;
+            if pool.is_scanning {
                 return Ok(Some(name));
             }
         }
         Ok(None)
     }
 
-    /// Asks only one endpoint, once: if ZFS hangs, each such request blocks one of the host's three worker processes
-    /// for ever.
-    async fn get_once<T: DeserializeOwned>(&self, path: &str, host: &str, until: AwakeInstant) -> Result<T, Trouble> {
-        let access = self.watch.access(until).await?;
-        let turns = self.in_turn(Some(host));
-        let Some((_, endpoint)) = turns.first() else { return Err(Silence::default().into()) };
-        endpoint.get(&access, path, until).await?.data()
+    /// Sends the request to one endpoint, without retries: if ZFS hangs, each such request blocks one of the host's
+    /// three worker processes forever.
+    async fn get_once<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        host: &str,
+        deadline: AwakeInstant,
+    ) -> Result<T, ProbeError> {
+        let auth = self.watch_credential.client_auth(deadline).await?;
+        let endpoints = self.endpoints_by_preference(Some(host));
+        let Some((_, endpoint)) = endpoints.first() else { return Err(FailoverError::default().into()) };
+        endpoint.get(&auth, path, deadline).await?.parse_data()
     }
 
     async fn get<T: DeserializeOwned>(
         &self,
         path: &str,
         host: Option<&str>,
-        until: AwakeInstant,
-    ) -> Result<T, Trouble> {
-        let access = self.watch.access(until).await?;
-        self.ask(&access, path, host, until).await?.1.data()
+        deadline: AwakeInstant,
+    ) -> Result<T, ProbeError> {
+        let auth = self.watch_credential.client_auth(deadline).await?;
+        self.get_with_failover(&auth, path, host, deadline).await?.1.parse_data()
     }
 
-    /// Asks one endpoint after the other until one answers. Also returns its place in the list. `host`: the host that
+    /// Tries the endpoints in turn until one responds, and returns its index with the response. `host` is the host that
     /// the request is about.
-    async fn ask(
+    async fn get_with_failover(
         &self,
-        access: &Access,
+        auth: &ClientAuth,
         path: &str,
         host: Option<&str>,
-        until: AwakeInstant,
-    ) -> Result<(usize, Answer), Trouble> {
-        let (turns, mut silence) = (self.in_turn(host), Silence::default());
-        for (turn, (index, endpoint)) in turns.iter().enumerate() {
-            let by = share(until, turns.len() - turn);
-            let answer = match endpoint.get(access, path, by).await {
-                // Proxmox renews its worker processes now and then, and closes their connections.
-                Err(Trouble::Failed(ProbeFailure::Reset)) => endpoint.get(access, path, by).await,
-                answer => answer,
+        deadline: AwakeInstant,
+    ) -> Result<(usize, ProxmoxResponse), ProbeError> {
+        let (endpoints, mut failover_error) = (self.endpoints_by_preference(host), FailoverError::default());
+        for (attempt, (index, endpoint)) in endpoints.iter().enumerate() {
+            let attempt_deadline = endpoint_deadline(deadline, endpoints.len() - attempt);
+            let response = match endpoint.get(auth, path, attempt_deadline).await {
+                // Proxmox recycles its worker processes periodically, which closes their connections.
+                Err(ProbeError::Failed(ProbeFailure::Reset)) => endpoint.get(auth, path, attempt_deadline).await,
+                response => response,
             };
-            match answer {
-                Ok(answer) if answer.is_silence() => silence.hears(answer.refusal()),
-                Ok(answer) => {
-                    self.good.store(*index, Ordering::Relaxed);
-                    return Ok((*index, answer));
+            match response {
+                Ok(response) if response.is_host_unreachable() => failover_error.record(response.to_error()),
+                Ok(response) => {
+                    self.preferred_endpoint.store(*index, Ordering::Relaxed);
+                    return Ok((*index, response));
                 }
-                Err(trouble) => silence.hears(trouble),
+                Err(error) => failover_error.record(error),
             }
         }
-        Err(silence.into())
+        Err(failover_error.into())
     }
 
-    /// The endpoints in the order in which defib asks them, each with its place in the list.
-    fn in_turn(&self, host: Option<&str>) -> Vec<(usize, &Endpoint)> {
-        let good = self.good.load(Ordering::Relaxed);
-        let mut turns: Vec<_> = self.endpoints.iter().enumerate().collect();
-        turns.sort_by_key(|(index, endpoint)| {
-            (endpoint.is_silent(), host.is_some_and(|host| endpoint.is(host)), *index != good)
+    /// Returns the endpoints with their indices, in the order in which to try them.
+    fn endpoints_by_preference(&self, host: Option<&str>) -> Vec<(usize, &ProxmoxApiEndpoint)> {
+        let preferred = self.preferred_endpoint.load(Ordering::Relaxed);
+        let mut endpoints: Vec<_> = self.endpoints.iter().enumerate().collect();
+        endpoints.sort_by_key(|(index, endpoint)| {
+            (endpoint.is_unresponsive(), host.is_some_and(|host| endpoint.is_on_host(host)), *index != preferred)
         });
-        turns
+        endpoints
     }
 }
 
-/// The deadline of one endpoint, when `left` endpoints remain with it. The last one gets all of the time, any other
-/// gets five eighths of it. A QEMU that hangs takes 3.15 s of a probe's 8 s.
-fn share(until: AwakeInstant, left: usize) -> AwakeInstant {
+/// Returns the deadline of one attempt when `remaining` endpoints are left, including this one. The last gets all of
+/// the time, the others five eighths of it. A hung QEMU takes 3.15 s of a probe's 8 s.
+fn endpoint_deadline(deadline: AwakeInstant, remaining: usize) -> AwakeInstant {
     let now = AwakeInstant::now();
-    if left > 1 { now + until.saturating_duration_since(now) * 5 / 8 } else { until }
+    if remaining > 1 { now + deadline.saturating_duration_since(now) * 5 / 8 } else { deadline }
 }
 
-/// The failure when no endpoint answers: another host's report about the host in question if there is one, else the
-/// last failure.
+/// The error to return when no endpoint responds: another host's report about the target host if there is one,
+/// otherwise the last failure.
 #[derive(Debug, Default)]
-struct Silence(Option<Trouble>);
+struct FailoverError(Option<ProbeError>);
 
-impl Silence {
-    fn hears(&mut self, trouble: Trouble) {
-        if !matches!(self.0, Some(Trouble::Failed(ProbeFailure::Status { .. }))) {
-            self.0 = Some(trouble);
+impl FailoverError {
+    fn record(&mut self, error: ProbeError) {
+        if !matches!(self.0, Some(ProbeError::Failed(ProbeFailure::Status { .. }))) {
+            self.0 = Some(error);
         }
     }
 }
 
-impl From<Silence> for Trouble {
-    fn from(silence: Silence) -> Trouble {
-        silence.0.unwrap_or_else(|| {
-            Trouble::Unknown(UnknownCause::LocalError("no endpoint of Proxmox is configured".to_owned()))
+impl From<FailoverError> for ProbeError {
+    fn from(failover_error: FailoverError) -> ProbeError {
+        failover_error.0.unwrap_or_else(|| {
+            ProbeError::Unknown(UnknownCause::LocalError("no endpoint of Proxmox is configured".to_owned()))
         })
     }
 }
 
-/// None if Proxmox reports that the host has no such virtual machine.
-fn there<T>(answer: Result<T, Trouble>) -> Result<Option<T>, Trouble> {
-    match answer {
-        Err(Trouble::Failed(ProbeFailure::Status { code: 500, detail }))
+/// Maps Proxmox's error for a VM that is not on the host to `None`.
+fn absent_to_none<T>(response: Result<T, ProbeError>) -> Result<Option<T>, ProbeError> {
+    match response {
+        Err(ProbeError::Failed(ProbeFailure::Status { code: 500, detail }))
             if detail.starts_with("Configuration file '") && detail.ends_with("does not exist") =>
         {
             Ok(None)
         }
-        answer => answer.map(Some),
+        response => response.map(Some),
     }
 }
 
-fn tasks(host: &str, guest: Option<u64>) -> String {
+fn tasks_path(host: &str, guest: Option<u64>) -> String {
     let guest = guest.map_or_else(String::new, |guest| format!("&vmid={guest}"));
-    format!("nodes/{}/tasks?source=all{guest}", escaped(host))
+    format!("nodes/{}/tasks?source=all{guest}", percent_encode(host))
 }
 
-/// A name, escaped for a path or a form.
-fn escaped(name: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:@!".contains(&byte);
-    let letter = |byte: u8| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
-    name.bytes().map(letter).collect()
+/// Percent-encodes a name for a path or a form.
+fn percent_encode(name: &str) -> String {
+    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~:@!".contains(&byte);
+    let encode_byte =
+        |byte: u8| if is_unreserved(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
+    name.bytes().map(encode_byte).collect()
 }

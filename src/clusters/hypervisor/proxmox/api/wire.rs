@@ -1,36 +1,37 @@
-//! Proxmox's answers as types. Each has only the fields that defib uses, and ignores the others.
+//! Types for Proxmox responses. Each has only the fields that defib uses, and ignores the others.
 //!
-//! Figures that Proxmox has not measured are 0 in the answer and `None` here. A Proxmox process that looks at a machine
-//! for the first time reports 0 for each of its figures, whatever the machine does. Not here: what a figure means for a
-//! node (`observe`).
+//! Values that Proxmox has not measured are 0 in the response and `None` here. A Proxmox process that samples a VM for
+//! the first time reports 0 for all of its metrics, whatever the VM is doing. `observe` interprets the values.
 
 mod cluster;
 mod disks;
 mod host;
-mod loose;
-mod rights;
+mod lenient;
+mod permissions;
 mod task;
 mod vm;
 
-pub use cluster::{Cluster, Guest, GuestKind, Host, Member, Resources};
-pub(super) use disks::{Pool, Pools, Replicated};
-pub use host::HostStatus;
-pub use rights::{ACT, Rights, Role, WATCH};
-pub(super) use task::Tasks;
-pub use task::{NoUpid, Task, Upid};
-pub use vm::{VmConfig, VmStatus};
+pub use cluster::{
+    ProxmoxClusterMember, ProxmoxClusterStatus, ProxmoxGuest, ProxmoxGuestKind, ProxmoxHost, ProxmoxResources,
+};
+pub(super) use disks::{ReplicatingGuests, ZfsPoolNames, ZfsPoolStatus};
+pub use host::ProxmoxHostStatus;
+pub use permissions::{ACT_ROLE, ProxmoxPermissions, ProxmoxRole, WATCH_ROLE};
+pub(super) use task::ProxmoxTaskList;
+pub use task::{ParseUpidError, ProxmoxTask, Upid};
+pub use vm::{ProxmoxVmConfig, ProxmoxVmStatus};
 
 use serde::Deserialize;
 
-use loose::Text;
+use lenient::LenientString;
 
-/// Proxmox's own word for the unknown state of a guest.
-const UNKNOWN: &str = "unknown";
+/// Proxmox's name for the unknown state of a guest.
+const UNKNOWN_STATE: &str = "unknown";
 
-/// `version`.
+/// The response of `version`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(from = "VersionAnswer")]
-pub struct Version {
+#[serde(from = "RawProxmoxVersion")]
+pub struct ProxmoxVersion {
     /// Such as `9.2`.
     pub release: String,
     /// Such as `9.2.11`.
@@ -39,13 +40,13 @@ pub struct Version {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct VersionAnswer {
-    release: Text,
-    version: Text,
+struct RawProxmoxVersion {
+    release: LenientString,
+    version: LenientString,
 }
 
-impl From<VersionAnswer> for Version {
-    fn from(answer: VersionAnswer) -> Version {
-        Version { release: answer.release.0.unwrap_or_default(), version: answer.version.0.unwrap_or_default() }
+impl From<RawProxmoxVersion> for ProxmoxVersion {
+    fn from(raw: RawProxmoxVersion) -> ProxmoxVersion {
+        ProxmoxVersion { release: raw.release.0.unwrap_or_default(), version: raw.version.0.unwrap_or_default() }
     }
 }

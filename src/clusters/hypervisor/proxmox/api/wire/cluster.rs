@@ -5,123 +5,111 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
-use super::UNKNOWN;
-use super::loose::{Flag, Number, Text, Whole, each, whole};
+use super::UNKNOWN_STATE;
+use super::lenient::{LenientBool, LenientF64, LenientString, LenientU64, for_each_row, truncate_to_u64};
 
 /// The kind of a guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GuestKind {
-    /// A virtual machine.
+pub enum ProxmoxGuestKind {
     Vm,
-    /// A container.
     Container,
 }
 
 /// A guest, as its host last reported it to the others. Hosts report every 10 s; after 300 s without a report the state
 /// is `unknown`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Guest {
-    /// Its id, which stays the same when it moves.
+pub struct ProxmoxGuest {
+    /// The guest ID, which stays the same across migrations.
     pub id: u64,
-    /// Its kind.
-    pub kind: GuestKind,
-    /// Its host.
+    pub kind: ProxmoxGuestKind,
     pub host: String,
-    /// Its name. None if nothing is known of the guest, or if the token may not see it.
+    /// `None` if nothing is known about the guest, or if the token may not see it.
     pub name: Option<String>,
-    /// Its state in QEMU's words, such as `running`, `paused` or `io-error`; or `stopped`, or `unknown`.
+    /// The QEMU state, such as `running`, `paused` or `io-error`; or `stopped`, or `unknown`.
     pub state: String,
-    /// It is a template, which never runs.
+    /// Whether the guest is a template, which never runs.
     pub template: bool,
     /// The lock on its configuration, such as `backup`.
     pub lock: Option<String>,
-    /// The state that the resource manager (HA) gives it. None if HA does not manage it.
-    pub ha: Option<String>,
-    /// The number of its processors.
+    /// The state according to the HA resource manager. `None` if HA does not manage the guest.
+    pub ha_state: Option<String>,
+    /// The number of virtual CPUs.
     pub cpus: Option<f64>,
-    /// Its use of them, from 0 to a little over 1.
+    /// CPU utilization, from 0 to slightly over 1.
     pub cpu: Option<f64>,
-    /// Its memory.
     pub memory_bytes: Option<u64>,
-    /// The memory that it uses.
     pub memory_used_bytes: Option<u64>,
-    /// How long it has run.
     pub uptime: Option<Duration>,
 }
 
 /// A host, as it last reported itself to the others.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Host {
-    /// Its name.
+pub struct ProxmoxHost {
     pub name: String,
-    /// The other hosts see it.
+    /// Whether the other hosts can reach it.
     pub online: bool,
-    /// The version of its cgroups. With version 2 the default share of a guest is 100, with version 1 it is 1024.
+    /// The cgroup version. A guest's default CPU weight is 100 with version 2, and 1024 with version 1.
     pub cgroup_version: Option<u64>,
-    /// Its hardware threads.
+    /// The number of hardware threads.
     pub cpus: Option<u64>,
-    /// The use of them, from 0 to 1.
+    /// CPU utilization, from 0 to 1.
     pub cpu: Option<f64>,
-    /// Its memory.
     pub memory_bytes: Option<u64>,
-    /// The memory in use.
     pub memory_used_bytes: Option<u64>,
-    /// How long it has run.
     pub uptime: Option<Duration>,
 }
 
 /// `cluster/resources`: all guests and hosts that the token may see.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Resources {
-    /// Guests, templates among them.
-    pub guests: Vec<Guest>,
-    /// Hosts.
-    pub hosts: Vec<Host>,
+pub struct ProxmoxResources {
+    /// Includes templates.
+    pub guests: Vec<ProxmoxGuest>,
+    pub hosts: Vec<ProxmoxHost>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-struct Row {
-    r#type: Text,
-    vmid: Whole,
-    node: Text,
-    name: Text,
-    status: Text,
-    template: Flag,
-    lock: Text,
-    hastate: Text,
-    cgroup_mode: Whole,
-    maxcpu: Number,
-    cpu: Number,
-    maxmem: Whole,
-    mem: Whole,
-    uptime: Whole,
+struct RawResourceRow {
+    r#type: LenientString,
+    vmid: LenientU64,
+    node: LenientString,
+    name: LenientString,
+    status: LenientString,
+    template: LenientBool,
+    lock: LenientString,
+    hastate: LenientString,
+    cgroup_mode: LenientU64,
+    maxcpu: LenientF64,
+    cpu: LenientF64,
+    maxmem: LenientU64,
+    mem: LenientU64,
+    uptime: LenientU64,
 }
 
-impl<'de> Deserialize<'de> for Resources {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Resources, D::Error> {
-        let Resources { mut guests, mut hosts } = Resources::default();
-        each(from, |row: Row| match row.r#type.0.as_deref() {
-            Some("qemu") => guests.extend(row.guest(GuestKind::Vm)),
-            Some("lxc") => guests.extend(row.guest(GuestKind::Container)),
-            Some("node") => hosts.extend(row.host()),
+impl<'de> Deserialize<'de> for ProxmoxResources {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxResources, D::Error> {
+        let ProxmoxResources { mut guests, mut hosts } = ProxmoxResources::default();
+        for_each_row(deserializer, |row: RawResourceRow| match row.r#type.0.as_deref() {
+            Some("qemu") => guests.extend(row.into_guest(ProxmoxGuestKind::Vm)),
+            Some("lxc") => guests.extend(row.into_guest(ProxmoxGuestKind::Container)),
+            Some("node") => hosts.extend(row.into_host()),
             _ => {}
         })?;
-        Ok(Resources { guests, hosts })
+        Ok(ProxmoxResources { guests, hosts })
     }
 }
 
-impl Row {
-    fn guest(self, kind: GuestKind) -> Option<Guest> {
-        Some(Guest {
+impl RawResourceRow {
+    fn into_guest(self, kind: ProxmoxGuestKind) -> Option<ProxmoxGuest> {
+        Some(ProxmoxGuest {
             id: self.vmid.0?,
             kind,
             host: self.node.0?,
             name: self.name.0,
-            state: self.status.0.unwrap_or_else(|| UNKNOWN.to_owned()),
+            state: self.status.0.unwrap_or_else(|| UNKNOWN_STATE.to_owned()),
             template: self.template.0 == Some(true),
             lock: self.lock.0,
-            ha: self.hastate.0,
+            ha_state: self.hastate.0,
             cpus: self.maxcpu.measured(),
             cpu: self.cpu.measured(),
             memory_bytes: self.maxmem.measured(),
@@ -130,12 +118,12 @@ impl Row {
         })
     }
 
-    fn host(self) -> Option<Host> {
-        Some(Host {
+    fn into_host(self) -> Option<ProxmoxHost> {
+        Some(ProxmoxHost {
             name: self.node.0?,
             online: self.status.0.as_deref() == Some("online"),
             cgroup_version: self.cgroup_mode.measured(),
-            cpus: self.maxcpu.measured().and_then(whole),
+            cpus: self.maxcpu.measured().and_then(truncate_to_u64),
             cpu: self.cpu.measured(),
             memory_bytes: self.maxmem.measured(),
             memory_used_bytes: self.mem.measured(),
@@ -144,25 +132,22 @@ impl Row {
     }
 }
 
-/// `cluster/status`.
+/// The response of `cluster/status`.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Cluster {
-    /// Its name. None for a host without a cluster.
+pub struct ProxmoxClusterStatus {
+    /// `None` for a standalone host.
     pub name: Option<String>,
-    /// It has a quorum. Without a quorum no change is possible. None for a host without a cluster.
+    /// Whether the cluster has quorum, without which no change is possible. `None` for a standalone host.
     pub quorate: Option<bool>,
-    /// Its hosts.
-    pub members: Vec<Member>,
+    pub members: Vec<ProxmoxClusterMember>,
 }
 
-/// A host of the cluster, as the host that answered sees it.
+/// A host of the cluster, as the responding host sees it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Member {
-    /// Its name.
+pub struct ProxmoxClusterMember {
     pub name: String,
-    /// It is online.
     pub online: bool,
-    /// It is the host that answered.
+    /// Whether this is the responding host.
     pub local: bool,
     /// The address that the other hosts use for it.
     pub address: Option<IpAddr>,
@@ -170,21 +155,21 @@ pub struct Member {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct StatusRow {
-    r#type: Text,
-    name: Text,
-    quorate: Flag,
-    online: Flag,
-    local: Flag,
-    ip: Text,
+struct RawClusterStatusRow {
+    r#type: LenientString,
+    name: LenientString,
+    quorate: LenientBool,
+    online: LenientBool,
+    local: LenientBool,
+    ip: LenientString,
 }
 
-impl<'de> Deserialize<'de> for Cluster {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Cluster, D::Error> {
-        let mut cluster = Cluster::default();
-        each(from, |row: StatusRow| match (row.r#type.0.as_deref(), row.name.0) {
+impl<'de> Deserialize<'de> for ProxmoxClusterStatus {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxClusterStatus, D::Error> {
+        let mut cluster = ProxmoxClusterStatus::default();
+        for_each_row(deserializer, |row: RawClusterStatusRow| match (row.r#type.0.as_deref(), row.name.0) {
             (Some("cluster"), name) => (cluster.name, cluster.quorate) = (name, row.quorate.0),
-            (Some("node"), Some(name)) => cluster.members.push(Member {
+            (Some("node"), Some(name)) => cluster.members.push(ProxmoxClusterMember {
                 name,
                 online: row.online.0 == Some(true),
                 local: row.local.0 == Some(true),

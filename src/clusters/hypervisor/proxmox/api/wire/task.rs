@@ -1,6 +1,6 @@
-//! Proxmox's background tasks: their names and how they ended.
+//! Proxmox background tasks: their IDs (UPIDs) and exit statuses.
 //!
-//! The name of a task contains its host, process, start, kind, guest and user, with the numbers in hex:
+//! A UPID contains the task's host, process, start time, type, guest and user, with the numbers in hex:
 //! `UPID:pve1:000046C5:0002BBA8:6B0EEAB9:qmstart:101:root@pam!all:`.
 
 use std::fmt;
@@ -9,25 +9,25 @@ use std::str::FromStr;
 use defib_engine::time::UnixMs;
 use serde::{Deserialize, Deserializer};
 
-use super::loose::{Text, Whole, each};
+use super::lenient::{LenientString, LenientU64, for_each_row};
 
-/// The limit of a task's name. Its longest parts are the names of a host and of a token.
-const BYTES_MAX: usize = 512;
+/// Maximum length of a UPID. Its longest parts are the names of a host and of a token.
+const UPID_BYTES_MAX: usize = 512;
 
-/// The name of a task, and its parts.
+/// A parsed Proxmox task ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Upid {
     text: String,
-    /// The host on which it runs.
+    /// The host that runs the task.
     pub host: String,
-    /// When it began, by that host's clock.
-    pub began: UnixMs,
-    /// What it does, such as `qmstart`, `qmreset` or `vzdump`.
+    /// The start time, by that host's clock.
+    pub started_at: UnixMs,
+    /// The task type, such as `qmstart`, `qmreset` or `vzdump`.
     pub kind: String,
-    /// Its guest. None if the task concerns the whole host, or several guests.
+    /// `None` if the task concerns the whole host, or several guests.
     pub guest: Option<u64>,
-    /// The user who began it, such as `root@pam` or `defib@pve!act`. A host that starts or shuts down also appears as
-    /// `root@pam`.
+    /// The user who started the task, such as `root@pam` or `defib@pve!act`. Tasks from a host's boot or shutdown also
+    /// appear as `root@pam`.
     pub user: String,
 }
 
@@ -37,27 +37,29 @@ impl fmt::Display for Upid {
     }
 }
 
-/// The text is not the name of a task.
+/// The text is not a valid UPID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no task's name")]
-pub struct NoUpid;
+pub struct ParseUpidError;
 
 impl FromStr for Upid {
-    type Err = NoUpid;
+    type Err = ParseUpidError;
 
-    fn from_str(text: &str) -> Result<Upid, NoUpid> {
+    fn from_str(text: &str) -> Result<Upid, ParseUpidError> {
         let parts: Vec<&str> = text.split(':').take(10).collect();
-        let &["UPID", host, pid, ticks, began, kind, guest, user, ""] = parts.as_slice() else { return Err(NoUpid) };
-        let hex = |digits: &str| i64::from_str_radix(digits, 16).map_err(|_| NoUpid);
-        let (_, _, began_s) = (hex(pid)?, hex(ticks)?, hex(began)?);
-        let visible = text.chars().all(|letter| letter.is_ascii_graphic());
-        if host.is_empty() || kind.is_empty() || !visible || text.len() > BYTES_MAX {
-            return Err(NoUpid);
+        let &["UPID", host, pid, ticks, started, kind, guest, user, ""] = parts.as_slice() else {
+            return Err(ParseUpidError);
+        };
+        let hex = |digits: &str| i64::from_str_radix(digits, 16).map_err(|_| ParseUpidError);
+        let (_, _, started_s) = (hex(pid)?, hex(ticks)?, hex(started)?);
+        let is_printable = text.chars().all(|character| character.is_ascii_graphic());
+        if host.is_empty() || kind.is_empty() || !is_printable || text.len() > UPID_BYTES_MAX {
+            return Err(ParseUpidError);
         }
         Ok(Upid {
             text: text.to_owned(),
             host: host.to_owned(),
-            began: UnixMs(began_s.saturating_mul(1_000)),
+            started_at: UnixMs(started_s.saturating_mul(1_000)),
             kind: kind.to_owned(),
             guest: guest.parse().ok(),
             user: user.to_owned(),
@@ -65,56 +67,61 @@ impl FromStr for Upid {
     }
 }
 
-/// A task.
+/// A Proxmox background task.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[serde(try_from = "TaskRow")]
-pub struct Task {
-    /// Its name.
+#[serde(try_from = "RawProxmoxTask")]
+pub struct ProxmoxTask {
     pub upid: Upid,
-    /// How it ended, in Proxmox's words: `OK`, or an error. None while it is running.
-    pub end: Option<String>,
+    /// `OK`, or an error message. `None` while the task is running.
+    #[serde(rename = "end")]
+    pub exit_status: Option<String>,
 }
 
-impl Task {
-    /// Whether it succeeded. None while it is running.
+impl ProxmoxTask {
+    /// Returns whether the task succeeded, or `None` while it is running.
     #[must_use]
-    pub fn is_done(&self) -> Option<bool> {
-        self.end.as_ref().map(|end| end == "OK" || end.starts_with("WARNINGS"))
+    pub fn succeeded(&self) -> Option<bool> {
+        self.exit_status.as_ref().map(|status| status == "OK" || status.starts_with("WARNINGS"))
     }
 }
 
 /// The tasks of a host, the newest first.
 #[derive(Clone, Debug, Default)]
-pub(in crate::hypervisor::proxmox::api) struct Tasks(pub(in crate::hypervisor::proxmox::api) Vec<Task>);
+pub(in crate::hypervisor::proxmox::api) struct ProxmoxTaskList(
+    pub(in crate::hypervisor::proxmox::api) Vec<ProxmoxTask>,
+);
 
-impl<'de> Deserialize<'de> for Tasks {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Tasks, D::Error> {
+impl<'de> Deserialize<'de> for ProxmoxTaskList {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ProxmoxTaskList, D::Error> {
         let mut tasks = Vec::new();
-        each(from, |row: TaskRow| tasks.extend(Task::try_from(row).ok()))?;
-        Ok(Tasks(tasks))
+        for_each_row(deserializer, |row: RawProxmoxTask| tasks.extend(ProxmoxTask::try_from(row).ok()))?;
+        Ok(ProxmoxTaskList(tasks))
     }
 }
 
-/// A row of a list, where `status` is the end; or the answer about one task, which has the end in `exitstatus`.
+/// A row of a task list, with the exit status in `status`, or the response for one task, with it in `exitstatus`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct TaskRow {
-    upid: Text,
-    status: Text,
-    exitstatus: Text,
-    endtime: Whole,
+struct RawProxmoxTask {
+    upid: LenientString,
+    status: LenientString,
+    exitstatus: LenientString,
+    endtime: LenientU64,
 }
 
-impl TryFrom<TaskRow> for Task {
-    type Error = NoUpid;
+impl TryFrom<RawProxmoxTask> for ProxmoxTask {
+    type Error = ParseUpidError;
 
-    fn try_from(row: TaskRow) -> Result<Task, NoUpid> {
-        let runs = match &row.status.0 {
-            Some(word) => word.eq_ignore_ascii_case("running"),
+    fn try_from(row: RawProxmoxTask) -> Result<ProxmoxTask, ParseUpidError> {
+        let is_running = match &row.status.0 {
+            Some(status) => status.eq_ignore_ascii_case("running"),
             None => row.endtime.0.is_none(),
         };
-        let end = row.exitstatus.0.or(row.status.0).unwrap_or_default();
-        Ok(Task { upid: row.upid.0.unwrap_or_default().parse()?, end: (!runs).then_some(end) })
+        let exit_status = row.exitstatus.0.or(row.status.0).unwrap_or_default();
+        Ok(ProxmoxTask {
+            upid: row.upid.0.unwrap_or_default().parse()?,
+            exit_status: (!is_running).then_some(exit_status),
+        })
     }
 }
 
@@ -123,18 +130,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_says_where_when_what_on_what_and_by_whom() {
+    fn parses_upid_fields() {
         let text = "UPID:pve1:000046C5:0002BBA8:6B0EEAB9:qmstart:101:root@pam!all:";
         let upid: Upid = text.parse().unwrap();
         assert_eq!((upid.host.as_str(), upid.kind.as_str(), upid.guest), ("pve1", "qmstart", Some(101)));
-        assert_eq!((upid.user.as_str(), upid.began), ("root@pam!all", UnixMs(1_796_139_705_000)));
+        assert_eq!((upid.user.as_str(), upid.started_at), ("root@pam!all", UnixMs(1_796_139_705_000)));
         assert_eq!(upid.to_string(), text);
-        let whole = "UPID:pve1:000046C5:0002BBA8A:6B0EEAB9:stopall::root@pam:".parse::<Upid>().unwrap();
-        assert_eq!((whole.kind.as_str(), whole.guest), ("stopall", None));
+        let host_task = "UPID:pve1:000046C5:0002BBA8A:6B0EEAB9:stopall::root@pam:".parse::<Upid>().unwrap();
+        assert_eq!((host_task.kind.as_str(), host_task.guest), ("stopall", None));
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn rejects_malformed_upid() {
         for text in [
             "",
             "UPID",
@@ -145,9 +152,9 @@ mod tests {
             "UPID:pve1:1:1:1:qm start:101:root@pam:",
             "UPID:pve1:1:1:1:qmstart:101:root@pam\u{202e}:",
         ] {
-            assert_eq!(text.parse::<Upid>(), Err(NoUpid), "{text}");
+            assert_eq!(text.parse::<Upid>(), Err(ParseUpidError), "{text}");
         }
-        let long = format!("UPID:pve1:1:1:1:qmstart:101:{}:", "x".repeat(BYTES_MAX));
+        let long = format!("UPID:pve1:1:1:1:qmstart:101:{}:", "x".repeat(UPID_BYTES_MAX));
         assert!(long.parse::<Upid>().is_err());
     }
 }

@@ -1,181 +1,182 @@
-//! One virtual machine in detail: its state and its configuration.
+//! The detailed status and the configuration of one virtual machine.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::UNKNOWN;
-use super::loose::{Flag, Number, Present, Text, Whole};
+use super::UNKNOWN_STATE;
+use super::lenient::{KeyPresence, LenientBool, LenientF64, LenientString, LenientU64};
 
 /// `nodes/HOST/qemu/ID/status/current`.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(from = "VmAnswer")]
-pub struct VmStatus {
-    /// Its name.
+#[serde(from = "RawVmStatus")]
+pub struct ProxmoxVmStatus {
     pub name: Option<String>,
-    /// Its state in QEMU's words, such as `running`, `paused` or `prelaunch`; or `stopped`.
+    /// The QEMU state, such as `running`, `paused` or `prelaunch`; or `stopped`.
     pub state: String,
-    /// Whether its QEMU answers. None if the machine is off.
-    pub answers: Option<bool>,
-    /// It is a template, which never runs.
+    /// `None` if the VM is off.
+    #[serde(rename = "answers")]
+    pub qemu_responds: Option<bool>,
+    /// Whether the VM is a template, which never runs.
     pub template: bool,
     /// The lock on its configuration, such as `backup`.
     pub lock: Option<String>,
-    /// The resource manager (HA) manages it.
+    /// Whether the HA resource manager manages the VM.
     pub ha_managed: bool,
-    /// The state that HA gives it. None also if HA has not seen the machine yet.
-    pub ha: Option<String>,
-    /// Its virtual processors.
+    /// The HA state. Also `None` if HA has not seen the VM yet.
+    #[serde(rename = "ha")]
+    pub ha_state: Option<String>,
+    /// The number of virtual CPUs.
     pub cpus: Option<u64>,
-    /// Its use of them, from 0 to a little over 1.
+    /// CPU utilization, from 0 to slightly over 1.
     pub cpu: Option<f64>,
-    /// The share of the last 10 s in which a part of the machine waited for a processor, in percent.
+    /// The percentage of the last 10 s in which part of the VM waited for a CPU.
     pub pressure_cpu_percent: Option<f64>,
-    /// The same for its disks.
+    /// The same for disk I/O.
     pub pressure_io_percent: Option<f64>,
     /// The same for memory.
     pub pressure_memory_percent: Option<f64>,
-    /// Its memory.
     pub memory_bytes: Option<u64>,
-    /// The part of it that the host leaves to the machine now (balloon).
-    pub memory_left_bytes: Option<u64>,
-    /// How long it has run.
+    /// The memory that the host's balloon currently leaves to the VM.
+    #[serde(rename = "memory_left_bytes")]
+    pub balloon_actual_bytes: Option<u64>,
     pub uptime: Option<Duration>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-struct VmAnswer {
-    name: Text,
-    status: Text,
-    qmpstatus: Text,
-    template: Flag,
-    lock: Text,
-    ha: Ha,
-    cpus: Whole,
-    cpu: Number,
-    pressurecpusome: Number,
-    pressureiosome: Number,
-    pressurememorysome: Number,
-    maxmem: Whole,
-    ballooninfo: Balloon,
-    uptime: Whole,
-    running_qemu: Present,
-    running_machine: Present,
-    blockstat: Present,
-    proxmox_support: Present,
+struct RawVmStatus {
+    name: LenientString,
+    status: LenientString,
+    qmpstatus: LenientString,
+    template: LenientBool,
+    lock: LenientString,
+    ha: RawHaStatus,
+    cpus: LenientU64,
+    cpu: LenientF64,
+    pressurecpusome: LenientF64,
+    pressureiosome: LenientF64,
+    pressurememorysome: LenientF64,
+    maxmem: LenientU64,
+    ballooninfo: RawBalloonInfo,
+    uptime: LenientU64,
+    running_qemu: KeyPresence,
+    running_machine: KeyPresence,
+    blockstat: KeyPresence,
+    proxmox_support: KeyPresence,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Ha {
-    managed: Flag,
-    state: Text,
+struct RawHaStatus {
+    managed: LenientBool,
+    state: LenientString,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Balloon {
-    actual: Whole,
+struct RawBalloonInfo {
+    actual: LenientU64,
 }
 
-impl VmAnswer {
-    /// Whether the answer has a field that only QEMU itself can give. If QEMU does not answer, `qmpstatus` repeats
-    /// `status`.
-    fn qemu_answers(&self) -> bool {
-        let said = [self.running_qemu, self.running_machine, self.blockstat, self.proxmox_support];
-        said.iter().any(|key| key.0) || self.qmpstatus.0.is_some() && self.qmpstatus.0 != self.status.0
+impl RawVmStatus {
+    /// Returns whether the response has a field that only QEMU itself can provide. If QEMU does not respond,
+    /// `qmpstatus` repeats `status`.
+    fn qemu_responds(&self) -> bool {
+        let qemu_keys = [self.running_qemu, self.running_machine, self.blockstat, self.proxmox_support];
+        qemu_keys.iter().any(|key| key.0) || self.qmpstatus.0.is_some() && self.qmpstatus.0 != self.status.0
     }
 }
 
-impl From<VmAnswer> for VmStatus {
-    fn from(answer: VmAnswer) -> VmStatus {
-        let runs = answer.status.0.as_deref() == Some("running");
-        VmStatus {
-            answers: runs.then(|| answer.qemu_answers()),
-            state: answer.qmpstatus.0.or(answer.status.0).unwrap_or_else(|| UNKNOWN.to_owned()),
-            name: answer.name.0,
-            template: answer.template.0 == Some(true),
-            lock: answer.lock.0,
-            ha_managed: answer.ha.managed.0 == Some(true),
-            ha: answer.ha.state.0,
-            cpus: answer.cpus.measured(),
-            cpu: answer.cpu.measured(),
-            pressure_cpu_percent: answer.pressurecpusome.measured(),
-            pressure_io_percent: answer.pressureiosome.measured(),
-            pressure_memory_percent: answer.pressurememorysome.measured(),
-            memory_bytes: answer.maxmem.measured(),
-            memory_left_bytes: answer.ballooninfo.actual.measured(),
-            uptime: answer.uptime.measured().map(Duration::from_secs),
+impl From<RawVmStatus> for ProxmoxVmStatus {
+    fn from(raw: RawVmStatus) -> ProxmoxVmStatus {
+        let is_running = raw.status.0.as_deref() == Some("running");
+        ProxmoxVmStatus {
+            qemu_responds: is_running.then(|| raw.qemu_responds()),
+            state: raw.qmpstatus.0.or(raw.status.0).unwrap_or_else(|| UNKNOWN_STATE.to_owned()),
+            name: raw.name.0,
+            template: raw.template.0 == Some(true),
+            lock: raw.lock.0,
+            ha_managed: raw.ha.managed.0 == Some(true),
+            ha_state: raw.ha.state.0,
+            cpus: raw.cpus.measured(),
+            cpu: raw.cpu.measured(),
+            pressure_cpu_percent: raw.pressurecpusome.measured(),
+            pressure_io_percent: raw.pressureiosome.measured(),
+            pressure_memory_percent: raw.pressurememorysome.measured(),
+            memory_bytes: raw.maxmem.measured(),
+            balloon_actual_bytes: raw.ballooninfo.actual.measured(),
+            uptime: raw.uptime.measured().map(Duration::from_secs),
         }
     }
 }
 
 /// `nodes/HOST/qemu/ID/config`, the current configuration. A container's configuration has a part of these fields.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(from = "ConfigAnswer")]
-pub struct VmConfig {
-    /// The digest of the configuration. An order with this digest changes only this version of the configuration.
+#[serde(from = "RawVmConfig")]
+pub struct ProxmoxVmConfig {
+    /// The digest of the configuration. A command with this digest changes only this version of it.
     pub digest: Option<String>,
-    /// The UUID that the machine sees as its own, in lower case.
+    /// The VM's firmware UUID, in lower case.
     pub uuid: Option<String>,
-    /// Its share of the host's processors. None: the default share.
+    /// The CPU weight. `None` for the default.
     pub cpu_units: Option<u64>,
-    /// The most processors that it may use. None: no limit.
+    /// The maximum number of CPUs that the VM may use. `None` for no limit.
     pub cpu_limit: Option<f64>,
-    /// The host may take memory back until this much is left (`balloon`). None: it takes nothing.
-    pub memory_least_bytes: Option<u64>,
+    /// The host may reclaim memory until this much is left (`balloon`). `None` if ballooning is off.
+    #[serde(rename = "memory_least_bytes")]
+    pub balloon_min_bytes: Option<u64>,
     /// The MAC addresses of its network cards, in lower case.
     pub macs: Vec<String>,
-    /// Whether it starts with its host. None if that is not configured.
+    /// Whether the VM starts when its host boots. `None` if not configured.
     pub starts_with_host: Option<bool>,
-    /// The lock on it, such as `backup`.
+    /// The configuration lock, such as `backup`.
     pub lock: Option<String>,
-    /// It is a template, which never runs.
+    /// Whether the VM is a template, which never runs.
     pub template: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct ConfigAnswer {
-    digest: Text,
-    smbios1: Text,
-    cpuunits: Whole,
-    cpulimit: Number,
-    balloon: Whole,
-    onboot: Flag,
-    lock: Text,
-    template: Flag,
+struct RawVmConfig {
+    digest: LenientString,
+    smbios1: LenientString,
+    cpuunits: LenientU64,
+    cpulimit: LenientF64,
+    balloon: LenientU64,
+    onboot: LenientBool,
+    lock: LenientString,
+    template: LenientBool,
     /// `net0` and others, among many other keys.
     #[serde(flatten)]
-    rest: BTreeMap<String, Text>,
+    rest: BTreeMap<String, LenientString>,
 }
 
-impl From<ConfigAnswer> for VmConfig {
-    fn from(answer: ConfigAnswer) -> VmConfig {
-        let smbios = answer.smbios1.0.unwrap_or_default();
-        let cards =
-            answer.rest.iter().filter(|(key, _)| key.starts_with("net")).filter_map(|(_, card)| card.0.as_ref());
-        VmConfig {
-            macs: cards.filter_map(|card| mac(card)).collect(),
+impl From<RawVmConfig> for ProxmoxVmConfig {
+    fn from(raw: RawVmConfig) -> ProxmoxVmConfig {
+        let smbios = raw.smbios1.0.unwrap_or_default();
+        let nics = raw.rest.iter().filter(|(key, _)| key.starts_with("net")).filter_map(|(_, nic)| nic.0.as_ref());
+        ProxmoxVmConfig {
+            macs: nics.filter_map(|nic| parse_mac(nic)).collect(),
             // A `balloon` of 0 means that there is no balloon.
-            memory_least_bytes: answer.balloon.measured().map(|mib| mib.saturating_mul(1024 * 1024)),
-            digest: answer.digest.0,
+            balloon_min_bytes: raw.balloon.measured().map(|mib| mib.saturating_mul(1024 * 1024)),
+            digest: raw.digest.0,
             uuid: smbios.split(',').find_map(|part| part.strip_prefix("uuid=")).map(str::to_ascii_lowercase),
-            cpu_units: answer.cpuunits.measured(),
-            cpu_limit: answer.cpulimit.measured(),
-            starts_with_host: answer.onboot.0,
-            lock: answer.lock.0,
-            template: answer.template.0 == Some(true),
+            cpu_units: raw.cpuunits.measured(),
+            cpu_limit: raw.cpulimit.measured(),
+            starts_with_host: raw.onboot.0,
+            lock: raw.lock.0,
+            template: raw.template.0 == Some(true),
         }
     }
 }
 
-/// The address in `virtio=02:00:00:00:01:01,bridge=vmbr0`, or in a container's `name=eth0,hwaddr=02:00:…`.
-fn mac(card: &str) -> Option<String> {
+/// Extracts the MAC address from `virtio=02:00:00:00:01:01,bridge=vmbr0`, or from a container's
+/// `name=eth0,hwaddr=02:00:…`.
+fn parse_mac(nic: &str) -> Option<String> {
     let is_mac = |value: &&str| value.len() == 17 && value.split(':').filter(|part| part.len() == 2).count() == 6;
-    card.split(',').filter_map(|part| Some(part.split_once('=')?.1)).find(is_mac).map(str::to_ascii_lowercase)
+    nic.split(',').filter_map(|part| Some(part.split_once('=')?.1)).find(is_mac).map(str::to_ascii_lowercase)
 }
 
 #[cfg(test)]
@@ -183,14 +184,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_of_a_card_is_read_for_machines_and_containers() {
-        for (card, address) in [
+    fn parses_mac_of_vm_and_container_nics() {
+        for (nic, address) in [
             ("virtio=BC:24:11:00:00:0A,bridge=vmbr0,firewall=1", Some("bc:24:11:00:00:0a")),
             ("name=eth0,bridge=vmbr0,hwaddr=BC:24:11:00:00:0A,ip=192.0.2.7/24,type=veth", Some("bc:24:11:00:00:0a")),
             ("name=eth0,ip6=2001:db8::1:2:3/64,type=veth", None),
             ("virtio", None),
         ] {
-            assert_eq!(mac(card).as_deref(), address, "{card}");
+            assert_eq!(parse_mac(nic).as_deref(), address, "{nic}");
         }
     }
 }

@@ -1,0 +1,44 @@
+//! Connects to the best API server that accepts. If one is slow, the next is tried concurrently. The total time is
+//! limited.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use defib_base::awake_time::{AwakeInstant, timeout_at};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+
+/// Timeout for all attempts together. A client that waits longer concludes that defib is broken.
+pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// A running machine accepts a connection within a round trip. After this time, the next one is tried as well. After a
+/// refused connection, the next one is tried at once.
+const NEXT_ATTEMPT_DELAY: Duration = Duration::from_millis(300);
+
+/// An API server to try: the node's index in the configuration, and its address.
+pub(super) type DialCandidate = (usize, SocketAddr);
+
+/// Connects to the first candidate that accepts, in order unless one is slow. Calls `on_failure` for each that fails,
+/// and cancels the remaining attempts.
+pub(super) async fn dial_candidates(
+    candidates: &[DialCandidate],
+    mut on_failure: impl FnMut(usize),
+) -> Option<(usize, TcpStream)> {
+    let deadline = AwakeInstant::now() + DIAL_TIMEOUT;
+    let mut untried = candidates.iter().copied();
+    let mut attempts = JoinSet::new();
+    loop {
+        if let Some((index, address)) = untried.next() {
+            attempts.spawn(async move { (index, TcpStream::connect(address).await) });
+        }
+        let wait_until =
+            if untried.len() == 0 { deadline } else { deadline.min(AwakeInstant::now() + NEXT_ATTEMPT_DELAY) };
+        match timeout_at(wait_until, attempts.join_next()).await {
+            Ok(Some(Ok((index, Ok(stream))))) => return Some((index, stream)),
+            Ok(Some(Ok((index, Err(_))))) => on_failure(index),
+            Ok(Some(Err(_))) => {}
+            Ok(None) => return None,
+            Err(_) if AwakeInstant::now() >= deadline => return None,
+            Err(_) => {}
+        }
+    }
+}

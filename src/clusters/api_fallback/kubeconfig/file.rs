@@ -1,0 +1,50 @@
+//! Writes a file atomically, readable only by its owner: a temporary file is written next to it and then renamed.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use defib_base::private_files;
+
+use super::{FallbackKubeconfigError, MAX_BYTES};
+
+/// The beginning of every file that defib writes.
+pub(super) const HEADER_MARKER: &str = "# Written by defib";
+
+/// Writes this text to the file, unless the file has it already.
+pub(super) fn write_if_changed(file: &Path, text: &str) -> Result<(), FallbackKubeconfigError> {
+    match read_existing(file)? {
+        Some(existing) if existing == text.as_bytes() => return Ok(()),
+        Some(existing) if !existing.starts_with(HEADER_MARKER.as_bytes()) => {
+            return Err(FallbackKubeconfigError::ForeignFile(file.to_owned()));
+        }
+        _ => {}
+    }
+    private_files::write_atomic(file, text)
+        .map_err(|source| FallbackKubeconfigError::Write { file: file.to_owned(), source })?;
+    // The new name is durable only after its directory is synced. If the file system cannot do that, the file is still
+    // written.
+    let _ = private_files::sync_parent_dir(file);
+    Ok(())
+}
+
+/// Detects a file that defib did not write, or a missing directory. Does not check permissions, because the daemon may
+/// run as another user.
+pub(super) fn check_writable(file: &Path) -> Option<FallbackKubeconfigError> {
+    if read_existing(file)
+        .is_ok_and(|existing| existing.is_some_and(|bytes| !bytes.starts_with(HEADER_MARKER.as_bytes())))
+    {
+        return Some(FallbackKubeconfigError::ForeignFile(file.to_owned()));
+    }
+    let source =
+        file.with_file_name(".").metadata().err().filter(|error| error.kind() != ErrorKind::PermissionDenied)?;
+    Some(FallbackKubeconfigError::Write { file: file.to_owned(), source })
+}
+
+/// Returns the current contents, or `None` if there is no file.
+fn read_existing(file: &Path) -> Result<Option<Vec<u8>>, FallbackKubeconfigError> {
+    match defib_base::file::read_limited(file, 2 * MAX_BYTES) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(FallbackKubeconfigError::Read { file: file.to_owned(), source }),
+    }
+}

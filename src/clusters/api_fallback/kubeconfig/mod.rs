@@ -1,0 +1,227 @@
+//! Keeps a kubeconfig for operators in sync with the route. It points to the API fallback if there is one. Otherwise it
+//! points directly to a node while the VIP is down, and to the usual server while the VIP works.
+//!
+//! The context, user and CA come from a source kubeconfig that the operator names, and are reread each time. defib
+//! changes only the server and the name that its certificate is verified against. The file is checked whenever the
+//! route changes and every minute, and is written only if it differs. An error is reported as subsystem health and
+//! stops nothing. defib never overwrites a file that it did not write.
+
+mod emitter;
+mod file;
+mod source;
+
+#[cfg(test)]
+mod tests;
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use defib_base::kubeconfig::MAX_BYTES;
+use defib_base::sanitize::format_error_chain;
+use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
+use defib_config::{ClusterConfig, FallbackKubeconfig, KubernetesCredential};
+use defib_engine::observation::NodeName;
+use defib_engine::route::ApiRoute;
+use tokio::sync::watch;
+
+use source::SourceContext;
+
+/// How often the file is checked without a new route: somebody may have removed it, or changed its source.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How soon it is checked again after an error.
+const RETRY_DELAY: Duration = Duration::from_secs(5);
+
+const OTHER_CLUSTER_REASON: &str = "its server is neither the VIP nor a node, and it does not trust this cluster's CA";
+const OTHER_CLUSTER_HINT: &str = "Name a kubeconfig of this cluster in `from`, or its context in `context`";
+
+/// Why the kubeconfig for operators was not written.
+#[derive(Debug, thiserror::Error)]
+pub enum FallbackKubeconfigError {
+    /// The source is missing, or may not be read.
+    #[error("cannot read {}", .file.display())]
+    Read {
+        /// The source's file.
+        file: PathBuf,
+        /// The system's error.
+        source: std::io::Error,
+    },
+    /// The source is not a valid kubeconfig. The message lists every problem with its position, but omits the lines,
+    /// which may contain a key.
+    #[error("{0}")]
+    InvalidSource(String),
+    /// The source points to other servers and trusts another CA. Its user's credential must not be sent to this
+    /// cluster.
+    #[error("{} is for another cluster: {OTHER_CLUSTER_REASON}. {OTHER_CLUSTER_HINT}", .0.display())]
+    WrongCluster(PathBuf),
+    /// Like `WrongCluster`, but an API server may have a certificate from another CA for the source's server name. Only
+    /// a warning.
+    #[error("{} may be for another cluster: {OTHER_CLUSTER_REASON}. {OTHER_CLUSTER_HINT}", .0.display())]
+    PossiblyWrongCluster(PathBuf),
+    /// There is a file that defib did not write.
+    #[error("{} was not written by defib; move it away, or name another file for the lifeline's kubeconfig", .0.display())]
+    ForeignFile(PathBuf),
+    /// The file cannot be written.
+    #[error("cannot write {}", .file.display())]
+    Write {
+        /// The file, or the temporary one beside it.
+        file: PathBuf,
+        /// The system's error.
+        source: std::io::Error,
+    },
+}
+
+/// The server in the written kubeconfig.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum KubeconfigTarget {
+    /// The usual server.
+    AsConfigured,
+    /// This address, with an explanation for the file's header comment.
+    Address(SocketAddr, String),
+}
+
+/// Keeps one cluster's kubeconfig up to date.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct KubeconfigWriter {
+    cluster: String,
+    kubeconfig: FallbackKubeconfig,
+    fallback_address: Option<SocketAddr>,
+    vip: Option<defib_config::VipConfig>,
+    nodes: Vec<(NodeName, SocketAddr)>,
+    /// Where to find the CA for a kubeconfig without a source.
+    ca_source: Option<KubernetesCredential>,
+}
+
+impl KubeconfigWriter {
+    /// `None` if the cluster has no kubeconfig to write.
+    pub(super) fn new(cluster: &ClusterConfig) -> Option<KubeconfigWriter> {
+        let fallback = cluster.api_fallback.as_ref()?;
+        let node = |node: &defib_config::NodeConfig| {
+            (node.name.clone(), SocketAddr::new(node.address, cluster.ports.apiserver))
+        };
+        Some(KubeconfigWriter {
+            cluster: cluster.name.clone(),
+            kubeconfig: fallback.kubeconfig.clone()?,
+            fallback_address: fallback.listen,
+            vip: cluster.vip.clone(),
+            nodes: cluster.nodes.iter().map(node).collect(),
+            ca_source: cluster.kubernetes.clone(),
+        })
+    }
+
+    /// Keeps the file up to date until the route sender is dropped.
+    pub(super) async fn run(self, mut routes: watch::Receiver<ApiRoute>) {
+        let mut target = None;
+        let health = SubsystemHealthReporter::new(SubsystemKind::Kubeconfig, &self.cluster);
+        loop {
+            target = Some(self.choose_target(&routes.borrow_and_update(), target));
+            let (writer, current) = (self.clone(), target.clone().unwrap_or(KubeconfigTarget::AsConfigured));
+            let result = tokio::task::spawn_blocking(move || writer.write(&current)).await;
+            let delay = match result {
+                Ok(Ok(())) => {
+                    health.report(None);
+                    CHECK_INTERVAL
+                }
+                Ok(Err(error)) => {
+                    let text = format_error_chain(&error);
+                    if health.report(Some(text.clone())) {
+                        tracing::error!(cluster = self.cluster, "no kubeconfig for people: {text}");
+                    }
+                    RETRY_DELAY
+                }
+                Err(_) => RETRY_DELAY,
+            };
+            tokio::select! {
+                changed = routes.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(delay) => {}
+            }
+        }
+    }
+
+    /// Chooses the server. Keeps `previous` if no better one is known.
+    fn choose_target(&self, route: &ApiRoute, previous: Option<KubeconfigTarget>) -> KubeconfigTarget {
+        if let Some(address) = self.fallback_address {
+            return KubeconfigTarget::Address(
+                address,
+                "through the lifeline, which leads to a ready API server".to_owned(),
+            );
+        }
+        let has_usual_server = self.vip.is_some() || self.kubeconfig.source.is_some();
+        if has_usual_server && !route.direct {
+            return KubeconfigTarget::AsConfigured;
+        }
+        let find_node = |name: &NodeName| self.nodes.iter().find(|(node, _)| node == name);
+        match (route.ready.iter().find_map(find_node), previous) {
+            (Some((name, address)), _) if has_usual_server => {
+                KubeconfigTarget::Address(*address, format!("straight to {name}, since the VIP is dead"))
+            }
+            (Some((name, address)), _) => KubeconfigTarget::Address(*address, format!("to {name}, which is ready")),
+            (None, Some(previous)) => previous,
+            (None, None) => match self.nodes.first() {
+                Some((name, address)) => KubeconfigTarget::Address(*address, format!("to {name}")),
+                None => KubeconfigTarget::AsConfigured,
+            },
+        }
+    }
+
+    /// Loads the context to copy into the file, with an optional warning about it.
+    fn load_source(&self) -> Result<(SourceContext, Option<FallbackKubeconfigError>), FallbackKubeconfigError> {
+        let bare =
+            || SourceContext::without_user(&self.cluster, self.vip.as_ref(), &self.nodes, self.ca_source.as_ref());
+        let Some(from) = &self.kubeconfig.source else { return Ok((bare()?, None)) };
+        let source = SourceContext::read(from, self.kubeconfig.context.as_deref())?;
+        let address = source.host().and_then(|host| host.parse::<IpAddr>().ok()).map(|address| address.to_canonical());
+        let vip = self.vip.as_ref().and_then(defib_config::VipConfig::socket_addr);
+        let mut known_addresses = self.nodes.iter().map(|(_, node)| *node).chain(vip).chain(self.fallback_address);
+        if known_addresses.any(|known| Some(known.ip()) == address) {
+            return Ok((source, None));
+        }
+        let (cluster_cas, source_cas) =
+            (bare().map(|bare| bare.ca_public_keys()).unwrap_or_default(), source.ca_public_keys());
+        if cluster_cas.is_empty() || cluster_cas.iter().any(|key| source_cas.contains(key)) {
+            return Ok((source, None));
+        }
+        let by_name = address.is_none() || source.has_tls_server_name() || self.kubeconfig.server_name.is_some();
+        if by_name || source_cas.is_empty() {
+            return Ok((source, Some(FallbackKubeconfigError::PossiblyWrongCluster(from.clone()))));
+        }
+        Err(FallbackKubeconfigError::WrongCluster(from.clone()))
+    }
+
+    /// Writes the file, unless it is up to date.
+    fn write(&self, target: &KubeconfigTarget) -> Result<(), FallbackKubeconfigError> {
+        let (mut source, _) = self.load_source()?;
+        if let Some(name) = &self.kubeconfig.server_name {
+            source.set_tls_server_name(name);
+        }
+        let explanation = match target {
+            KubeconfigTarget::AsConfigured => "as configured",
+            KubeconfigTarget::Address(address, explanation) => {
+                if let Some(usual_host) = source.host().filter(|_| !source.has_tls_server_name()) {
+                    source.set_tls_server_name(&usual_host);
+                }
+                source.set_server(*address);
+                explanation
+            }
+        };
+        let header = format!(
+            "{} for the cluster {}: leads {explanation}. Changes are written over.\n",
+            file::HEADER_MARKER,
+            self.cluster
+        );
+        file::write_if_changed(&self.kubeconfig.file, &(header + &source.to_yaml()))
+    }
+}
+
+/// Returns the problem with the source kubeconfig, or `None` if it is valid or not configured.
+#[must_use]
+pub fn check_source(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
+    let writer = KubeconfigWriter::new(cluster).filter(|writer| writer.kubeconfig.source.is_some())?;
+    writer.load_source().map_or_else(Some, |(_, warning)| warning)
+}
+
+/// Returns why the kubeconfig cannot be written, as far as that is detectable without writing.
+#[must_use]
+pub fn check_destination(cluster: &ClusterConfig) -> Option<FallbackKubeconfigError> {
+    file::check_writable(&cluster.api_fallback.as_ref()?.kubeconfig.as_ref()?.file)
+}

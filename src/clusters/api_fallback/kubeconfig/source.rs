@@ -1,0 +1,239 @@
+//! The source of a written kubeconfig: one context of an existing kubeconfig with everything that it needs, or only the
+//! cluster.
+//!
+//! Paths in the source are made absolute, because the written file is in another directory. The CA certificate is
+//! embedded in the file.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use defib_base::kubeconfig::resolve_context;
+use defib_base::pem;
+use defib_base::yaml::{self, YamlError, YamlErrors, YamlNode, YamlReader};
+use defib_config::KubernetesCredential;
+use defib_engine::observation::NodeName;
+
+use super::emitter::{self, EmittedMap, EmittedValue};
+use super::{FallbackKubeconfigError, MAX_BYTES};
+use crate::client::certificate::public_key;
+
+const SERVER_NAME_KEY: &str = "tls-server-name";
+const PROXY_KEY: &str = "proxy-url";
+const CA_KEY: &str = "certificate-authority";
+const CA_DATA_KEY: &str = "certificate-authority-data";
+/// A user's keys that name files.
+const USER_FILE_KEYS: [&str; 3] = ["client-certificate", "client-key", "tokenFile"];
+
+/// One context, ready to be written.
+#[derive(Debug)]
+pub(super) struct SourceContext {
+    /// The server's URL.
+    pub(super) server: String,
+    context: String,
+    /// The context's own keys.
+    context_keys: EmittedMap,
+    cluster: String,
+    /// The cluster's keys, except the server.
+    cluster_keys: EmittedMap,
+    /// The user's name and keys.
+    user: Option<(String, EmittedMap)>,
+}
+
+impl SourceContext {
+    /// Reads the context with this name, or the current one, from an existing kubeconfig.
+    pub(super) fn read(file: &Path, context: Option<&str>) -> Result<SourceContext, FallbackKubeconfigError> {
+        let source = yaml::read_text(file, MAX_BYTES).map_err(invalid_source_error)?;
+        let walk = YamlReader::new(file, &source);
+        let parsed = yaml::parse(&walk).and_then(|root| parse_source_context(&walk, &root, context));
+        let mut parsed = walk.finish(parsed).map_err(invalid_source_error)?;
+        let directory =
+            std::path::absolute(file).ok().and_then(|file| Some(file.parent()?.to_owned())).unwrap_or_default();
+        if let Some((_, user)) = &mut parsed.user {
+            make_paths_absolute(user, &directory);
+        }
+        if let Some(ca_path) = take_path(&mut parsed.cluster_keys, CA_KEY)
+            && !parsed.cluster_keys.iter().any(|(key, _)| key == CA_DATA_KEY)
+        {
+            parsed.embed_ca(&directory.join(ca_path))?;
+        }
+        Ok(parsed)
+    }
+
+    /// Creates a context without a user. Its server is the VIP or the first node.
+    pub(super) fn without_user(
+        name: &str,
+        vip: Option<&defib_config::VipConfig>,
+        nodes: &[(NodeName, SocketAddr)],
+        ca_source: Option<&KubernetesCredential>,
+    ) -> Result<SourceContext, FallbackKubeconfigError> {
+        let usual_server =
+            vip.map(ToString::to_string).or_else(|| nodes.first().map(|(_, address)| address.to_string()));
+        let mut source = SourceContext {
+            server: usual_server.map_or_else(String::new, |address| format!("https://{address}")),
+            context: name.to_owned(),
+            context_keys: vec![("cluster".to_owned(), EmittedValue::Text(name.to_owned()))],
+            cluster: name.to_owned(),
+            cluster_keys: EmittedMap::new(),
+            user: None,
+        };
+        match ca_source {
+            Some(KubernetesCredential::Pem(credential)) => source.embed_ca(&credential.ca)?,
+            Some(KubernetesCredential::Kubeconfig(user)) => {
+                let other = SourceContext::read(&user.kubeconfig, user.context.as_deref())?;
+                source.cluster_keys.extend(other.cluster_keys.into_iter().filter(|(key, _)| key == CA_DATA_KEY));
+            }
+            None => {}
+        }
+        Ok(source)
+    }
+
+    fn embed_ca(&mut self, ca: &Path) -> Result<(), FallbackKubeconfigError> {
+        let pem = yaml::read_text(ca, MAX_BYTES).map_err(invalid_source_error)?;
+        self.cluster_keys.push((CA_DATA_KEY.to_owned(), EmittedValue::Text(STANDARD.encode(pem))));
+        Ok(())
+    }
+
+    /// Returns the public keys of the trusted CAs, or none if they are unknown.
+    pub(super) fn ca_public_keys(&self) -> Vec<Vec<u8>> {
+        let Some((_, EmittedValue::Text(text))) = self.cluster_keys.iter().find(|(key, _)| key == CA_DATA_KEY) else {
+            return Vec::new();
+        };
+        let blocks = pem::parse_blocks(text.as_bytes()).unwrap_or_default();
+        blocks.iter().filter_map(|block| public_key(&block.content).map(<[u8]>::to_vec)).collect()
+    }
+
+    /// The host name in the server's URL. Certificates are checked against it if no other name is set.
+    pub(super) fn host(&self) -> Option<String> {
+        let rest = self.server.split_once("://").map_or(self.server.as_str(), |(_, rest)| rest);
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        let authority = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
+        let host = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            Some((host, _)) => host,
+            None => authority.split(':').next().unwrap_or_default(),
+        };
+        (!host.is_empty()).then(|| host.to_owned())
+    }
+
+    /// Changes the server to this address. For a loopback address, the proxy is removed, because it would look for that
+    /// address on its own machine.
+    pub(super) fn set_server(&mut self, address: SocketAddr) {
+        if address.ip().is_loopback() {
+            self.cluster_keys.retain(|(key, _)| key != PROXY_KEY);
+        }
+        self.server = format!("https://{address}");
+    }
+
+    /// Sets the name against which certificates are checked.
+    pub(super) fn set_tls_server_name(&mut self, name: &str) {
+        self.cluster_keys.retain(|(key, _)| key != SERVER_NAME_KEY);
+        self.cluster_keys.insert(0, (SERVER_NAME_KEY.to_owned(), EmittedValue::Text(name.to_owned())));
+    }
+
+    /// Whether the kubeconfig sets a name against which certificates are checked.
+    pub(super) fn has_tls_server_name(&self) -> bool {
+        self.cluster_keys.iter().any(|(key, _)| key == SERVER_NAME_KEY)
+    }
+
+    /// Renders the kubeconfig as YAML.
+    pub(super) fn to_yaml(&self) -> String {
+        let scalar = |text: &str| EmittedValue::Text(text.to_owned());
+        let named = |name: &str, kind: &str, map: EmittedMap| {
+            EmittedValue::Map(vec![("name".to_owned(), scalar(name)), (kind.to_owned(), EmittedValue::Map(map))])
+        };
+        let mut cluster = vec![("server".to_owned(), scalar(&self.server))];
+        cluster.extend(self.cluster_keys.iter().cloned());
+        let user = self.user.iter().map(|(name, user)| named(name, "user", user.clone()));
+        let entry = |key: &str, item: EmittedValue| (key.to_owned(), item);
+        emitter::render_document(&vec![
+            entry("apiVersion", scalar("v1")),
+            entry("kind", scalar("Config")),
+            entry("current-context", scalar(&self.context)),
+            entry("contexts", EmittedValue::List(vec![named(&self.context, "context", self.context_keys.clone())])),
+            entry("clusters", EmittedValue::List(vec![named(&self.cluster, "cluster", cluster)])),
+            entry("users", EmittedValue::List(user.collect())),
+        ])
+    }
+}
+
+fn invalid_source_error(problems: YamlErrors) -> FallbackKubeconfigError {
+    // The lines are left out, because they may contain a key.
+    let line = |problem: YamlError| YamlError { snippet: String::new(), ..problem }.to_string().trim_end().to_owned();
+    FallbackKubeconfigError::InvalidSource(problems.0.into_iter().map(line).collect::<Vec<_>>().join("; "))
+}
+
+fn parse_source_context(walk: &YamlReader<'_>, root: &YamlNode, context_name: Option<&str>) -> Option<SourceContext> {
+    let context = resolve_context(walk, root, context_name)?;
+    let (cluster, settings) = context.cluster;
+    let Some(server) = settings.get("server") else {
+        walk.error(settings.position, format!("the cluster {} has no server", yaml::quote_value(cluster)));
+        return None;
+    };
+    Some(SourceContext {
+        server: direct_server_url(walk, server)?,
+        context: context.name.to_owned(),
+        context_keys: clean_map(context.fields),
+        cluster: cluster.to_owned(),
+        cluster_keys: clean_map(settings).into_iter().filter(|(key, _)| key != "server").collect(),
+        user: context.user.map(|(name, user)| (name.to_owned(), clean_map(user))),
+    })
+}
+
+/// Returns the server's URL if other API servers can replace it. A URL with a path or without TLS belongs to a
+/// different service, whose credentials must not be mixed up with an API server's.
+fn direct_server_url(walk: &YamlReader<'_>, server: &YamlNode) -> Option<String> {
+    let text = walk.text(server, "server")?.trim();
+    let quoted = yaml::quote_value(text);
+    let Some((host, path)) = text.strip_prefix("https://").map(|rest| rest.split_once('/').unwrap_or((rest, "")))
+    else {
+        let text = format!("the server {quoted} is asked without TLS: an API server's address begins with https://");
+        walk.error(server.position, text);
+        return None;
+    };
+    if !path.is_empty() {
+        let text = format!(
+            "the server {quoted} is not an API server's own address but a way through another program (Rancher, for one): \
+             take a kubeconfig that leads to {host} without a path, such as talosctl kubeconfig writes"
+        );
+        walk.error(server.position, text);
+        return None;
+    }
+    Some(text.to_owned())
+}
+
+/// Converts a map, dropping empty values and the extensions of other tools.
+fn clean_map(node: &YamlNode) -> EmittedMap {
+    let is_meaningful = |(key, item): &(String, EmittedValue)| {
+        key != "extensions" && *item != EmittedValue::Null && *item != EmittedValue::Text(String::new())
+    };
+    emitter::map_from_node(node).into_iter().filter(is_meaningful).collect()
+}
+
+/// Removes a string from a map and returns it as a path.
+fn take_path(map: &mut EmittedMap, key: &str) -> Option<PathBuf> {
+    let index = map.iter().position(|(entry_key, _)| entry_key == key)?;
+    match map.remove(index).1 {
+        EmittedValue::Text(text) => Some(PathBuf::from(text)),
+        _ => None,
+    }
+}
+
+/// Makes the paths in a user's keys absolute. A command is a path if it contains a slash.
+fn make_paths_absolute(user: &mut EmittedMap, directory: &Path) {
+    let make_absolute = |text: &mut String| *text = directory.join(&*text).display().to_string();
+    for (key, item) in user {
+        match item {
+            EmittedValue::Text(text) if USER_FILE_KEYS.contains(&key.as_str()) => make_absolute(text),
+            EmittedValue::Map(exec) if key == "exec" => {
+                for (key, item) in exec {
+                    match item {
+                        EmittedValue::Text(text) if key == "command" && text.contains('/') => make_absolute(text),
+                        _ => {}
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}

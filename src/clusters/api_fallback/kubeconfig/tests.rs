@@ -1,0 +1,302 @@
+//! Tests the file's contents for every route, and which files are never overwritten.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use defib_config::{ApiFallbackConfig, NodeConfig, NodePorts, PemFilePaths};
+
+use super::*;
+use crate::client::testing::TestCa;
+
+const ADMIN: &str = r#"
+apiVersion: v1
+kind: Config
+preferences: {}
+current-context: admin@prod
+contexts:
+- context: { cluster: other, user: nobody }
+  name: other
+- context: { cluster: prod, user: admin, namespace: kube-system }
+  name: admin@prod
+clusters:
+- { name: other, cluster: { server: "https://192.0.2.7" } }
+- name: prod
+  cluster:
+    server: https://192.0.2.100:6443
+    certificate-authority: pki/ca.crt
+    extensions: [{ name: x, extension: { last: y } }]
+users:
+- name: admin
+  user:
+    client-certificate: admin.crt
+    client-key: /etc/admin.key
+    exec: { command: ./login, args: ["yes", "1"], provideClusterInfo: false, env: [{ name: A, value: "true" }] }
+"#;
+
+/// A directory with `admin.conf` and its CA.
+struct KubeconfigFixture {
+    directory: tempfile::TempDir,
+    cluster: ClusterConfig,
+}
+
+impl KubeconfigFixture {
+    fn new() -> KubeconfigFixture {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        std::fs::create_dir(path("pki")).unwrap();
+        std::fs::write(path("pki/ca.crt"), "the authority").unwrap();
+        std::fs::write(path("admin.conf"), ADMIN).unwrap();
+        let node =
+            |number: u8| NodeConfig { name: format!("cp{number}"), address: [192, 0, 2, number].into(), vm_id: None };
+        let kubeconfig = FallbackKubeconfig {
+            file: path("out"),
+            source: Some(path("admin.conf")),
+            context: None,
+            server_name: None,
+        };
+        let cluster = ClusterConfig {
+            name: "prod".to_owned(),
+            vip: Some("192.0.2.100:6443".parse::<SocketAddr>().unwrap().into()),
+            nodes: vec![node(1), node(2)],
+            ports: NodePorts { apiserver: 6443, etcd: 2379, talos: 50000 },
+            kubernetes: Some(PemFilePaths { ca: path("pki/ca.crt"), certificate: "c".into(), key: "k".into() }.into()),
+            etcd: None,
+            etcd_metrics: None,
+            talos: None,
+            hypervisor: None,
+            allowed_playbooks: Vec::new(),
+            allowed_unproven: Vec::new(),
+            snapshots: None,
+            maintenance: Vec::new(),
+            thresholds: defib_engine::threshold::ThresholdOverrides::default(),
+            api_fallback: Some(ApiFallbackConfig { listen: None, max_connections: 1, kubeconfig: Some(kubeconfig) }),
+            logs_dir: None,
+            cluster_api: None,
+            owner: None,
+            runbook: None,
+        };
+        KubeconfigFixture { directory, cluster }
+    }
+
+    fn kubeconfig(&mut self) -> &mut FallbackKubeconfig {
+        self.cluster.api_fallback.as_mut().and_then(|fallback| fallback.kubeconfig.as_mut()).unwrap()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
+    }
+
+    fn write(&self, route: &ApiRoute) -> Result<String, String> {
+        let writer = KubeconfigWriter::new(&self.cluster).unwrap();
+        let target = writer.choose_target(route, None);
+        writer.write(&target).map_err(|error| format_error_chain(&error))?;
+        Ok(std::fs::read_to_string(self.path("out")).unwrap())
+    }
+}
+
+fn route(direct: bool, ready: &[&str]) -> ApiRoute {
+    ApiRoute { direct, ready: ready.iter().map(ToString::to_string).collect(), ..ApiRoute::default() }
+}
+
+#[test]
+fn direct_route_replaces_only_the_server() {
+    let fixture = KubeconfigFixture::new();
+    let text = fixture.write(&route(true, &["cp2", "cp1"])).unwrap();
+    let expected = format!(
+        "# Written by defib for the cluster prod: leads straight to cp2, since the VIP is dead. Changes are written over.
+apiVersion: v1
+kind: Config
+current-context: \"admin@prod\"
+contexts:
+- name: \"admin@prod\"
+  context:
+    cluster: prod
+    user: admin
+    namespace: kube-system
+clusters:
+- name: prod
+  cluster:
+    server: \"https://192.0.2.2:6443\"
+    tls-server-name: \"192.0.2.100\"
+    certificate-authority-data: dGhlIGF1dGhvcml0eQ
+users:
+- name: admin
+  user:
+    client-certificate: \"{0}/admin.crt\"
+    client-key: \"/etc/admin.key\"
+    exec:
+      command: \"{0}/./login\"
+      args:
+      - \"yes\"
+      - \"1\"
+      provideClusterInfo: false
+      env:
+      - name: A
+        value: \"true\"
+",
+        fixture.directory.path().display()
+    );
+    assert_eq!(
+        text.replace("dGhlIGF1dGhvcml0eQ==", "dGhlIGF1dGhvcml0eQ")
+            .replace("\"dGhlIGF1dGhvcml0eQ\"", "dGhlIGF1dGhvcml0eQ"),
+        expected
+    );
+}
+
+#[test]
+fn keeps_configured_server_while_vip_is_healthy() {
+    let fixture = KubeconfigFixture::new();
+    let text = fixture.write(&route(false, &["cp2"])).unwrap();
+    assert!(text.contains("server: \"https://192.0.2.100:6443\"") && !text.contains("tls-server-name"), "{text}");
+}
+
+#[test]
+fn points_to_api_fallback_for_any_route() {
+    let mut fixture = KubeconfigFixture::new();
+    fixture.cluster.api_fallback.as_mut().unwrap().listen = Some("127.0.0.1:16443".parse().unwrap());
+    let (via_vip, direct) =
+        (fixture.write(&route(false, &["cp2"])).unwrap(), fixture.write(&route(true, &["cp1"])).unwrap());
+    assert_eq!(via_vip, direct);
+    assert!(via_vip.contains("server: \"https://127.0.0.1:16443\"\n    tls-server-name: \"192.0.2.100\""), "{via_vip}");
+    fixture.kubeconfig().server_name = Some("prod.example".to_owned());
+    let named = fixture.write(&route(false, &[])).unwrap();
+    assert!(named.contains("tls-server-name: \"prod.example\"") && !named.contains("name: \"192"), "{named}");
+}
+
+#[test]
+fn has_no_user_without_source_kubeconfig() {
+    let mut fixture = KubeconfigFixture::new();
+    fixture.kubeconfig().source = None;
+    let text = fixture.write(&route(true, &["cp1"])).unwrap();
+    assert!(text.contains("users: []") && text.contains("cluster: prod") && !text.contains("user: "), "{text}");
+    assert!(text.contains("server: \"https://192.0.2.1:6443\"\n    tls-server-name: \"192.0.2.100\""), "{text}");
+    assert!(text.contains("certificate-authority-data: \"dGhlIGF1dGhvcml0eQ==\""), "{text}");
+    fixture.cluster.vip = None;
+    let text = fixture.write(&route(false, &["cp2"])).unwrap();
+    assert!(text.contains("server: \"https://192.0.2.2:6443\""), "without an address to lose, the best: {text}");
+}
+
+#[test]
+fn keeps_previous_server_while_none_is_ready() {
+    let fixture = KubeconfigFixture::new();
+    let writer = KubeconfigWriter::new(&fixture.cluster).unwrap();
+    let to_cp2 = writer.choose_target(&route(true, &["cp2"]), None);
+    assert_eq!(writer.choose_target(&route(true, &[]), Some(to_cp2.clone())), to_cp2);
+}
+
+#[test]
+fn writes_atomically_with_owner_only_permissions() {
+    let fixture = KubeconfigFixture::new();
+    std::fs::write(fixture.path(".out.new"), "left by a crash").unwrap();
+    fixture.write(&route(true, &["cp1"])).unwrap();
+    let before = std::fs::metadata(fixture.path("out")).unwrap();
+    assert_eq!(before.permissions().mode() & 0o777, 0o600);
+    fixture.write(&route(true, &["cp1"])).unwrap();
+    let after = std::fs::metadata(fixture.path("out")).unwrap();
+    assert_eq!(before.modified().unwrap(), after.modified().unwrap(), "written only where it differs");
+    fixture.write(&route(true, &["cp2"])).unwrap();
+    assert!(!fixture.path(".out.new").exists());
+}
+
+#[test]
+fn drops_proxy_for_loopback_server() {
+    let mut fixture = KubeconfigFixture::new();
+    let proxied = ADMIN.replace("    extensions: [", "    proxy-url: socks5://127.0.0.1:1080\n    extensions: [");
+    std::fs::write(fixture.path("admin.conf"), proxied).unwrap();
+    let straight = fixture.write(&route(true, &["cp1"])).unwrap();
+    assert!(
+        straight.contains("proxy-url: \"socks5://127.0.0.1:1080\""),
+        "a node is reached as the address was: {straight}"
+    );
+    fixture.cluster.api_fallback.as_mut().unwrap().listen = Some("127.0.0.1:16443".parse().unwrap());
+    let text = fixture.write(&route(false, &[])).unwrap();
+    assert!(text.contains("https://127.0.0.1:16443") && !text.contains("proxy-url"), "{text}");
+}
+
+#[test]
+fn rejects_server_with_path_or_without_tls() {
+    let fixture = KubeconfigFixture::new();
+    let error_for = |server: &str| {
+        std::fs::write(fixture.path("admin.conf"), ADMIN.replace("https://192.0.2.100:6443", server)).unwrap();
+        fixture.write(&route(true, &["cp1"])).map(drop).unwrap_err()
+    };
+    let rancher = error_for("https://rancher.example.org/k8s/clusters/c-m-abcd1234");
+    assert!(rancher.contains("a way through another program (Rancher, for one): take a kubeconfig that"), "{rancher}");
+    for server in ["http://192.0.2.100:8080", "192.0.2.100:6443"] {
+        assert!(error_for(server).contains("is asked without TLS: an API server's address begins with https://"));
+    }
+    assert!(!fixture.path("out").exists(), "nobody's login is sent there");
+    std::fs::write(fixture.path("admin.conf"), ADMIN.replace(":6443", ":6443/")).unwrap();
+    fixture.write(&route(true, &["cp1"])).unwrap();
+}
+
+#[test]
+fn interprets_scalars_like_kubectl() {
+    let fixture = KubeconfigFixture::new();
+    let text = ADMIN
+        .replace("certificate-authority: pki/ca.crt", "insecure-skip-tls-verify: True")
+        .replace("user: admin,", "user: \"\",")
+        .replace("users:\n", "users: null\nwas:\n");
+    std::fs::write(fixture.path("admin.conf"), text).unwrap();
+    let text = fixture.write(&route(true, &["cp1"])).unwrap();
+    assert!(text.contains("insecure-skip-tls-verify: true") && text.contains("users: []"), "{text}");
+    assert!(!text.contains("user: "), "{text}");
+}
+
+#[test]
+fn never_overwrites_foreign_file() {
+    let fixture = KubeconfigFixture::new();
+    std::fs::write(fixture.path("out"), ADMIN).unwrap();
+    let error = fixture.write(&route(true, &["cp1"])).unwrap_err();
+    assert!(error.contains("out was not written by defib; move it away, or name another file"), "{error}");
+    assert_eq!(std::fs::read_to_string(fixture.path("out")).unwrap(), ADMIN);
+}
+
+#[test]
+fn errors_give_position_and_omit_keys() {
+    let mut fixture = KubeconfigFixture::new();
+    let error_for = |text: &str| {
+        std::fs::write(fixture.path("admin.conf"), text).unwrap();
+        fixture.write(&route(true, &["cp1"])).unwrap_err()
+    };
+    assert!(
+        error_for(&ADMIN.replace("current-context: admin@prod", "current-context: prod"))
+            .contains("no context \"prod\" in it; it has other, admin@prod")
+    );
+    assert!(error_for(&ADMIN.replace("user: admin,", "user: root,")).contains("no user \"root\" in it; it has admin"));
+    let secret = error_for(&ADMIN.replace("- name: admin\n  user:", "- name: admin\n  user: [s3cret]\n  old:"));
+    assert!(secret.contains("admin.conf:20:9: user is a map") && !secret.contains("s3cret"), "{secret}");
+    assert!(error_for("{}").contains("it holds no context"));
+    assert!(error_for("").contains("is empty"));
+    std::fs::remove_file(fixture.path("pki/ca.crt")).unwrap();
+    std::fs::write(fixture.path("admin.conf"), ADMIN).unwrap();
+    assert!(fixture.write(&route(true, &[])).unwrap_err().contains("ca.crt: cannot be read"));
+    fixture.kubeconfig().source = Some("absent".into());
+    assert!(fixture.write(&route(true, &[])).unwrap_err().contains("absent: cannot be read"));
+    let mut fixture = KubeconfigFixture::new();
+    fixture.kubeconfig().file = Path::new("/proc/none/out").into();
+    let writer = KubeconfigWriter::new(&fixture.cluster).unwrap();
+    let error = format_error_chain(&writer.write(&KubeconfigTarget::AsConfigured).unwrap_err());
+    assert!(error.starts_with("cannot write /proc/none/out: "), "{error}");
+}
+
+#[test]
+fn does_not_copy_user_of_another_cluster() {
+    let fixture = KubeconfigFixture::new();
+    std::fs::write(fixture.path("pki/ca.crt"), TestCa::new().pem).unwrap();
+    std::fs::write(fixture.path("pki/other.crt"), TestCa::new().pem).unwrap();
+    let check = |server: &str, ca: &str| {
+        std::fs::write(fixture.path("admin.conf"), ADMIN.replace("192.0.2.100", server).replace("ca.crt", ca)).unwrap();
+        (
+            check_source(&fixture.cluster).map(|problem| problem.to_string()),
+            fixture.write(&route(true, &["cp1"])).is_ok(),
+        )
+    };
+    let (problem, written) = check("192.0.2.77", "other.crt");
+    assert!(
+        problem.unwrap().contains("admin.conf is for another cluster") && !written && !fixture.path("out").exists()
+    );
+    let (problem, written) = check("api.example", "other.crt");
+    assert!(problem.unwrap().contains("may be for another cluster") && written, "a name may have its own certificate");
+    assert_eq!(check("192.0.2.77", "ca.crt"), (None, true), "a load balancer");
+}

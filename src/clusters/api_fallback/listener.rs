@@ -1,0 +1,304 @@
+//! One cluster's API fallback listener, and the lifecycle of a forwarded connection.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use defib_base::listener::bind_with_retry;
+use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
+use defib_config::{ClusterConfig, NodeConfig};
+use defib_engine::observation::NodeName;
+use defib_engine::route::ApiRoute;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+
+use super::dial::{self, DialCandidate};
+use super::fallback_metrics::FallbackMetrics;
+use super::log_throttle::LogThrottle;
+use super::relay::LastActivity;
+use super::{relay, wait_closed};
+
+/// The delay before accepting again after running out of file descriptors.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(250);
+/// A TLS client sends the first bytes, immediately. A connection without any for this long is closed before any API
+/// server sees it.
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
+/// An API server counts as dead once it has been out of the route, and has sent nothing to any client, for this long. A
+/// busy API server misses probes only briefly. Without this limit, clients would wait until their own pings fail, which
+/// takes 45 s for Kubernetes clients.
+const CUT_IDLE_AFTER: Duration = Duration::from_secs(10);
+/// An API server that has been out of the route for this long does not work, even if it still sends data: without its
+/// etcd, it responds with errors.
+const CUT_ACTIVE_AFTER: Duration = Duration::from_secs(60);
+/// TCP keepalive time, interval and retries. They detect a vanished machine after about two minutes; its connection
+/// would otherwise hold a slot forever.
+const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(60), Duration::from_secs(15), 4);
+
+/// Everything in the configuration that a listener depends on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ListenerSettings {
+    pub(super) cluster: String,
+    listen: SocketAddr,
+    pub(super) max_connections: usize,
+    /// The API servers, in the configuration's order.
+    pub(super) servers: Vec<(NodeName, SocketAddr)>,
+}
+
+impl ListenerSettings {
+    /// `None` if the cluster has no listener.
+    pub(super) fn from_cluster(cluster: &ClusterConfig) -> Option<ListenerSettings> {
+        let fallback = cluster.api_fallback.as_ref()?;
+        let server = |node: &NodeConfig| (node.name.clone(), SocketAddr::new(node.address, cluster.ports.apiserver));
+        Some(ListenerSettings {
+            cluster: cluster.name.clone(),
+            listen: fallback.listen?,
+            max_connections: fallback.max_connections,
+            servers: cluster.nodes.iter().map(server).collect(),
+        })
+    }
+}
+
+/// Forwards one cluster's connections.
+#[derive(Debug)]
+pub(super) struct FallbackListener {
+    cluster: String,
+    listen: SocketAddr,
+    max_connections: usize,
+    /// The API servers, in the configuration's order.
+    servers: Vec<UpstreamServer>,
+    metrics: FallbackMetrics,
+    warnings: LogThrottle,
+    first_byte_timeout: Duration,
+}
+
+/// One node's API server.
+#[derive(Debug)]
+struct UpstreamServer {
+    node: NodeName,
+    address: SocketAddr,
+    /// When it last sent anything, over any of its connections.
+    last_activity: LastActivity,
+}
+
+/// How a connection ended.
+enum ConnectionEnd {
+    /// Both sides have finished.
+    Closed,
+    /// One side failed.
+    Broken,
+    /// The API server was dropped from the route, or the process is shutting down.
+    Cut,
+}
+
+impl FallbackListener {
+    pub(super) fn new(
+        ListenerSettings { cluster, listen, max_connections, servers }: ListenerSettings,
+    ) -> FallbackListener {
+        FallbackListener {
+            metrics: FallbackMetrics::new(&cluster),
+            warnings: LogThrottle::new(&cluster),
+            cluster,
+            listen,
+            max_connections,
+            servers: servers
+                .into_iter()
+                .map(|(node, address)| UpstreamServer { node, address, last_activity: LastActivity::now() })
+                .collect(),
+            first_byte_timeout: FIRST_BYTE_TIMEOUT,
+        }
+    }
+
+    /// Returns the ready API servers, then those that failed one probe, then all others.
+    fn candidates(&self, route: &ApiRoute) -> Vec<DialCandidate> {
+        let rank = |name: &NodeName| route.ready.iter().chain(&route.suspect).position(|ranked| ranked == name);
+        let mut candidates: Vec<_> = self.servers.iter().enumerate().collect();
+        candidates.sort_by_key(|(index, server)| (rank(&server.node).unwrap_or(usize::MAX), *index));
+        candidates.into_iter().map(|(index, server)| (index, server.address)).collect()
+    }
+}
+
+/// Accepts connections until the route senders are dropped.
+pub(super) async fn serve(fallback: Arc<FallbackListener>, mut routes: watch::Receiver<ApiRoute>) {
+    let (accept_routes, mut shutdown) = (routes.clone(), routes.clone());
+    tokio::select! {
+        () = wait_closed(&mut shutdown) => {}
+        () = accept_loop(&fallback, &accept_routes) => {}
+    }
+    // The connections have their own receivers, and end with the senders.
+    wait_closed(&mut routes).await;
+}
+
+async fn accept_loop(fallback: &Arc<FallbackListener>, routes: &watch::Receiver<ApiRoute>) {
+    let listener = bind_listener(fallback).await;
+    let permits = Arc::new(Semaphore::new(fallback.max_connections));
+    loop {
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                tracing::debug!(cluster = fallback.cluster, %error, "accept");
+                fallback.warnings.warn("the lifeline cannot accept a connection: out of file descriptors, most likely");
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            }
+        };
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+            fallback.warnings.warn("the lifeline is full, see its key `connections`; a client is reset");
+            fallback.metrics.record_ended("full");
+            reset_on_drop(&stream);
+            continue;
+        };
+        let (fallback, routes) = (Arc::clone(fallback), routes.clone());
+        tokio::spawn(async move {
+            forward_connection(&fallback, stream, routes).await;
+            drop(permit);
+        });
+    }
+}
+
+async fn bind_listener(fallback: &FallbackListener) -> TcpListener {
+    let health = SubsystemHealthReporter::new(SubsystemKind::ApiFallback, &fallback.cluster);
+    let on_failure = |error: std::io::Error| {
+        health.report(Some(format!("it cannot listen on {}: {error}", fallback.listen)));
+        fallback.metrics.listening(false);
+        tracing::error!(cluster = fallback.cluster, listen = %fallback.listen, %error, "the lifeline cannot listen");
+    };
+    let listener = bind_with_retry(fallback.listen, on_failure).await;
+    if !fallback.listen.ip().is_loopback() {
+        tracing::warn!(
+            cluster = fallback.cluster, listen = %fallback.listen,
+            "the lifeline is reachable from outside; TLS goes through to the API servers untouched"
+        );
+    }
+    fallback.metrics.listening(true);
+    listener
+}
+
+/// Forwards one connection, from its first bytes to its end.
+async fn forward_connection(fallback: &FallbackListener, mut client: TcpStream, mut routes: watch::Receiver<ApiRoute>) {
+    if !matches!(timeout(fallback.first_byte_timeout, client.peek(&mut [0])).await, Ok(Ok(1..))) {
+        fallback.metrics.record_ended("silent");
+        return reset_on_drop(&client);
+    }
+    let candidates = fallback.candidates(&routes.borrow_and_update());
+    let on_failure = |index: usize| fallback.metrics.record_refused(&fallback.servers[index].node);
+    let connected = dial::dial_candidates(&candidates, on_failure).await;
+    let Some((UpstreamServer { node, last_activity, .. }, mut server)) =
+        connected.map(|(index, stream)| (&fallback.servers[index], stream))
+    else {
+        fallback.warnings.warn("no API server takes a connection; a client of the lifeline is reset");
+        fallback.metrics.record_ended("nobody");
+        return reset_on_drop(&client);
+    };
+    set_socket_options(&client);
+    set_socket_options(&server);
+    let metrics = &fallback.metrics;
+    metrics.open.increment(1);
+    let end = tokio::select! {
+        biased;
+        () = wait_until_server_dead(&mut routes, node, last_activity) => ConnectionEnd::Cut,
+        end = relay::relay(&mut client, &mut server, (&metrics.sent, &metrics.received), last_activity) => match end {
+            Ok(()) => ConnectionEnd::Closed,
+            Err(_) => ConnectionEnd::Broken,
+        },
+    };
+    metrics.open.decrement(1);
+    metrics.record_ended(match end {
+        ConnectionEnd::Closed => "closed",
+        ConnectionEnd::Broken => "broken",
+        ConnectionEnd::Cut => "cut",
+    });
+    if !matches!(end, ConnectionEnd::Closed) {
+        // A reset shows the client that data may be missing.
+        reset_on_drop(&client);
+        reset_on_drop(&server);
+    }
+}
+
+/// Waits until the API server is dead for its clients: its node has been out of the route while another is ready,
+/// either for [`CUT_ACTIVE_AFTER`], or for [`CUT_IDLE_AFTER`] without sending any data. Also returns on shutdown.
+async fn wait_until_server_dead(routes: &mut watch::Receiver<ApiRoute>, node: &str, last_activity: &LastActivity) {
+    let is_dropped = |route: &ApiRoute| {
+        !route.ready.is_empty() && !route.ready.iter().chain(&route.suspect).any(|routed| routed == node)
+    };
+    // An error means that the route senders were dropped.
+    while routes.wait_for(is_dropped).await.is_ok() {
+        let since = Instant::now();
+        loop {
+            let idle_left = CUT_IDLE_AFTER.saturating_sub(since.elapsed().min(last_activity.elapsed()));
+            let remaining = idle_left.min(CUT_ACTIVE_AFTER.saturating_sub(since.elapsed()));
+            if remaining.is_zero() {
+                return;
+            }
+            match timeout(remaining, routes.wait_for(|route| !is_dropped(route))).await {
+                Ok(Ok(_)) => break,
+                Ok(Err(_)) => return,
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+fn set_socket_options(stream: &TcpStream) {
+    let (time, interval, retries) = KEEPALIVE;
+    let keepalive = TcpKeepalive::new().with_time(time).with_interval(interval).with_retries(retries);
+    // Both options only save time, so errors do not matter.
+    let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
+    let _ = stream.set_nodelay(true);
+}
+
+/// Makes the stream end with a reset when it is dropped.
+fn reset_on_drop(stream: &TcpStream) {
+    // This fails only if the connection has ended already.
+    let _ = stream.set_zero_linger();
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn resets_client_without_first_bytes_but_keeps_idle_one() {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let first_byte_timeout = Duration::from_millis(100);
+        let fallback = Arc::new(FallbackListener {
+            cluster: "prod".to_owned(),
+            listen: listener.local_addr().unwrap(),
+            max_connections: 8,
+            servers: vec![UpstreamServer {
+                node: "cp1".to_owned(),
+                address: server.local_addr().unwrap(),
+                last_activity: LastActivity::now(),
+            }],
+            metrics: FallbackMetrics::new("prod"),
+            warnings: LogThrottle::new("prod"),
+            first_byte_timeout,
+        });
+        let (_route_sender, routes) = watch::channel(ApiRoute::default());
+        let mut clients = Vec::new();
+        for greeting in [&b""[..], b"hello"] {
+            let mut client = TcpStream::connect(fallback.listen).await.unwrap();
+            client.write_all(greeting).await.unwrap();
+            let (stream, fallback, routes) =
+                (listener.accept().await.unwrap().0, Arc::clone(&fallback), routes.clone());
+            tokio::spawn(async move { forward_connection(&fallback, stream, routes).await });
+            clients.push(client);
+        }
+        // Only the client that sent bytes reaches the API server.
+        let mut upstream = server.accept().await.unwrap().0;
+        let mut received = [0; 5];
+        upstream.read_exact(&mut received).await.unwrap();
+        assert_eq!(&received, b"hello");
+        let result = timeout(Duration::from_secs(20), clients[0].read_u8()).await.expect("it is ended");
+        assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+        tokio::time::sleep(3 * first_byte_timeout).await;
+        upstream.write_all(b"news").await.unwrap();
+        let mut reply = [0; 4];
+        clients[1].read_exact(&mut reply).await.unwrap();
+        assert_eq!(&reply, b"news", "a watch waits for hours");
+    }
+}

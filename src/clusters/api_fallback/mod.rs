@@ -1,0 +1,225 @@
+//! The API fallback: a local address that works whatever happens to the VIP. It forwards each connection directly to
+//! the best ready API server, so the loss of the VIP does not hurt connected clients.
+//!
+//! Bytes are forwarded unchanged. TLS is between the client and the API server: this code cannot read it, and neither
+//! needs nor adds credentials. Guarantees:
+//!
+//! - A new connection goes to the first API server of the [`ApiRoute`] that accepts it. If one is slow to answer,
+//!   others are tried at the same time. API servers that are not ready are tried last: a running one can best say
+//!   itself what is wrong. If none accepts within [`dial::DIAL_TIMEOUT`], the connection is reset, and `kubectl get`
+//!   tries again by itself.
+//! - The client must send its first bytes within ten seconds. Otherwise the connection ends before any API server sees
+//!   it.
+//! - A connection is cut only if its API server has been given up while another is ready. This takes ten seconds if the
+//!   API server has sent nothing to any client in that time, and a minute otherwise. The connection is then reset, so
+//!   that the client reconnects at once, to another API server. An idle connection is never cut for being idle: watches
+//!   are idle.
+//! - It runs on its own thread, so that no amount of traffic delays a probe. The number of connections is limited (one
+//!   more is reset). Each direction uses [`relay::CHUNK_BYTES`] of memory while it has bytes to forward, and none
+//!   otherwise.
+//! - Before the first probe it uses the route of the process before.
+//!
+//! [`kubeconfig`] writes the kubeconfig for operators. The engine chooses the [`ApiRoute`].
+
+mod dial;
+mod fallback_metrics;
+pub mod kubeconfig;
+mod listener;
+mod log_throttle;
+mod relay;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use defib_config::ClusterConfig;
+use defib_engine::observation::ClusterId;
+use defib_engine::route::ApiRoute;
+use tokio::sync::watch;
+
+pub use fallback_metrics::describe_metrics;
+use kubeconfig::KubeconfigWriter;
+use listener::{FallbackListener, ListenerSettings};
+
+/// File descriptors that are reserved for the rest of the process.
+const RESERVED_DESCRIPTORS: usize = 256;
+/// How long new tasks wait for the tasks that they replace. An old task may be blocked on a hung disk.
+const SHUTDOWN_WAIT: Duration = Duration::from_secs(1);
+
+/// The API fallbacks of all clusters. They stop when this is dropped.
+#[derive(Debug, Default)]
+pub struct ApiFallbacks {
+    clusters: BTreeMap<ClusterId, ClusterFallback>,
+}
+
+/// One cluster's listener and kubeconfig writer. Each survives a reload unless its own settings change.
+#[derive(Debug, Default)]
+struct ClusterFallback {
+    listener: Option<FallbackTaskHandle<ListenerSettings>>,
+    writer: Option<FallbackTaskHandle<KubeconfigWriter>>,
+}
+
+/// A handle to a running task and its settings. The task stops when the last clone is dropped.
+#[derive(Clone, Debug)]
+struct FallbackTaskHandle<Settings> {
+    settings: Settings,
+    routes: watch::Sender<ApiRoute>,
+    /// Closed when the task has ended.
+    alive: watch::Receiver<()>,
+}
+
+/// A task that is not started yet.
+struct PendingFallbackTask<Settings> {
+    settings: Settings,
+    routes: watch::Receiver<ApiRoute>,
+    alive: watch::Sender<()>,
+}
+
+/// The tasks that a new configuration starts and stops.
+#[derive(Default)]
+struct FallbackTaskChanges {
+    listeners: Vec<PendingFallbackTask<ListenerSettings>>,
+    writers: Vec<PendingFallbackTask<KubeconfigWriter>>,
+    stopping: Vec<watch::Receiver<()>>,
+}
+
+impl ClusterFallback {
+    fn route_senders(&self) -> impl Iterator<Item = &watch::Sender<ApiRoute>> {
+        self.listener.iter().map(|listener| &listener.routes).chain(self.writer.iter().map(|writer| &writer.routes))
+    }
+
+    fn alive_receivers(&self) -> impl Iterator<Item = &watch::Receiver<()>> {
+        self.listener.iter().map(|listener| &listener.alive).chain(self.writer.iter().map(|writer| &writer.alive))
+    }
+}
+
+/// Returns the `old` task if its settings are unchanged. Otherwise creates a new one and adds it to `tasks`.
+fn reuse_or_create<Settings: Clone + PartialEq>(
+    old: Option<&FallbackTaskHandle<Settings>>,
+    settings: Settings,
+    route: &ApiRoute,
+    tasks: &mut Vec<PendingFallbackTask<Settings>>,
+) -> FallbackTaskHandle<Settings> {
+    old.filter(|old| old.settings == settings).cloned().unwrap_or_else(|| {
+        let (routes, alive) = (watch::channel(route.clone()), watch::channel(()));
+        tasks.push(PendingFallbackTask { settings: settings.clone(), routes: routes.1, alive: alive.0 });
+        FallbackTaskHandle { settings, routes: routes.0, alive: alive.1 }
+    })
+}
+
+impl ApiFallbacks {
+    /// Starts the thread that forwards connections, with the routes that the previous process saved. A failure to
+    /// listen on an address is logged once and retried, and affects nothing else.
+    ///
+    /// # Errors
+    /// The system cannot start a thread or an event loop.
+    pub fn start(clusters: &[ClusterConfig], saved: &BTreeMap<ClusterId, ApiRoute>) -> std::io::Result<ApiFallbacks> {
+        ApiFallbacks::default().reconfigured(clusters, saved)
+    }
+
+    /// Returns the API fallbacks for these clusters. A listener whose settings and nodes are unchanged keeps running,
+    /// with its connections. The others stop when `self` is dropped, and the new ones start after that.
+    ///
+    /// # Errors
+    /// As [`ApiFallbacks::start`].
+    pub fn reconfigured(
+        &self,
+        clusters: &[ClusterConfig],
+        saved: &BTreeMap<ClusterId, ApiRoute>,
+    ) -> std::io::Result<ApiFallbacks> {
+        let (mut fallbacks, mut changes, empty) =
+            (ApiFallbacks::default(), FallbackTaskChanges::default(), ClusterFallback::default());
+        for cluster in clusters.iter().filter(|cluster| cluster.api_fallback.is_some()) {
+            let old = self.clusters.get(&cluster.name).unwrap_or(&empty);
+            let route = old.route_senders().next().map(|routes| routes.borrow().clone());
+            let route = route.or_else(|| saved.get(&cluster.name).cloned()).unwrap_or_default();
+            let listener = ListenerSettings::from_cluster(cluster)
+                .map(|plan| reuse_or_create(old.listener.as_ref(), plan, &route, &mut changes.listeners));
+            let writer = KubeconfigWriter::new(cluster)
+                .map(|new| reuse_or_create(old.writer.as_ref(), new, &route, &mut changes.writers));
+            fallbacks.clusters.insert(cluster.name.clone(), ClusterFallback { listener, writer });
+        }
+        if changes.listeners.is_empty() && changes.writers.is_empty() {
+            return Ok(fallbacks);
+        }
+        for (name, old) in &self.clusters {
+            let new = fallbacks.clusters.get(name).unwrap_or(&empty);
+            changes.stopping.extend(
+                old.alive_receivers().filter(|old| !new.alive_receivers().any(|new| new.same_channel(old))).cloned(),
+            );
+        }
+        cap_connections_to_descriptors(&mut changes.listeners);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        std::thread::Builder::new().name("lifeline".to_owned()).spawn(move || runtime.block_on(run_tasks(changes)))?;
+        Ok(fallbacks)
+    }
+
+    /// Routes a cluster's clients along `route` from now on.
+    pub fn set_route(&self, cluster: &str, route: ApiRoute) {
+        for routes in self.clusters.get(cluster).into_iter().flat_map(ClusterFallback::route_senders) {
+            routes.send_replace(route.clone());
+        }
+    }
+}
+
+/// Lowers the connection limits if the process has too few file descriptors. Probes and the journal must always get
+/// one, however many connections clients open.
+fn cap_connections_to_descriptors(listeners: &mut [PendingFallbackTask<ListenerSettings>]) {
+    let Some(limit) = descriptor_limit() else { return };
+    // One for the client, and one for each server that is tried at the same time.
+    let per_connection = 1 + listeners.iter().map(|listener| listener.settings.servers.len()).max().unwrap_or(1);
+    let per_listener = limit.saturating_sub(RESERVED_DESCRIPTORS) / per_connection / listeners.len().max(1);
+    for plan in
+        listeners.iter_mut().map(|listener| &mut listener.settings).filter(|plan| plan.max_connections > per_listener)
+    {
+        let (cluster, configured) = (&plan.cluster, plan.max_connections);
+        tracing::warn!(
+            cluster,
+            asked = configured,
+            each = per_listener,
+            limit,
+            "the lifeline takes fewer connections: too few file descriptors"
+        );
+        plan.max_connections = per_listener;
+    }
+}
+
+/// Returns how many files this process may open, or `None` if the system does not report it.
+fn descriptor_limit() -> Option<usize> {
+    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
+    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+    line.split_whitespace().next()?.parse().ok()
+}
+
+/// Runs the new tasks until their senders are dropped. First waits for the old tasks, which may still hold the same
+/// address or file.
+async fn run_tasks(FallbackTaskChanges { listeners, writers, stopping }: FallbackTaskChanges) {
+    let all_stopped = async {
+        for mut old in stopping {
+            wait_closed(&mut old).await;
+        }
+    };
+    let _ = tokio::time::timeout(SHUTDOWN_WAIT, all_stopped).await;
+    let mut tasks = tokio::task::JoinSet::new();
+    for PendingFallbackTask { settings, routes, alive } in listeners {
+        tasks.spawn(async move {
+            listener::serve(Arc::new(FallbackListener::new(settings)), routes).await;
+            drop(alive);
+        });
+    }
+    for PendingFallbackTask { settings, routes, alive } in writers {
+        tasks.spawn(async move {
+            settings.run(routes).await;
+            drop(alive);
+        });
+    }
+    tasks.join_all().await;
+}
+
+/// Waits until all senders are dropped.
+async fn wait_closed<T>(channel: &mut watch::Receiver<T>) {
+    while channel.changed().await.is_ok() {}
+}

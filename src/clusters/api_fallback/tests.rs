@@ -1,0 +1,378 @@
+//! Real connections on the loopback interface: every way in which a connection can end, and in which its API server can
+//! fail.
+//!
+//! A node is an address of 127.0.0.0/8. All nodes share a port, as API servers do.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use defib_config::{ApiFallbackConfig, FallbackKubeconfig, NodeConfig, NodePorts, SnapshotSchedule};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::*;
+
+/// Much longer than anything here takes. No test measures it.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Reserves a port and listens on it at each of these addresses.
+async fn bind_listeners(addresses: &[[u8; 4]]) -> (u16, Vec<TcpListener>) {
+    let (port, mut listeners) = (defib_harness::reserve_port(), Vec::new());
+    for &address in addresses {
+        listeners.push(TcpListener::bind(SocketAddr::from((address, port))).await.unwrap());
+    }
+    (port, listeners)
+}
+
+/// Nodes `n1`, `n2`, … with their listeners, and an API fallback in front of them.
+struct FallbackFixture {
+    nodes: Vec<Option<TcpListener>>,
+    fallbacks: ApiFallbacks,
+    address: SocketAddr,
+    cluster: ClusterConfig,
+}
+
+impl FallbackFixture {
+    async fn new(nodes: usize, connections: usize, route: ApiRoute) -> FallbackFixture {
+        static NEXT_SUBNET: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(1);
+        let subnet = NEXT_SUBNET.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let addresses: Vec<[u8; 4]> =
+            (0..=nodes).map(|node| [127, 16, subnet, u8::try_from(node).unwrap() + 1]).collect();
+        let (port, mut listeners) = bind_listeners(&addresses).await;
+        // The API fallback's own port. It is free again in a moment, and no other test uses this address.
+        let address = listeners.remove(0).local_addr().unwrap();
+        let cluster = ClusterConfig {
+            name: "prod".to_owned(),
+            vip: None,
+            nodes: addresses[1..]
+                .iter()
+                .enumerate()
+                .map(|(index, address)| NodeConfig {
+                    name: format!("n{}", index + 1),
+                    address: (*address).into(),
+                    vm_id: None,
+                })
+                .collect(),
+            ports: NodePorts { apiserver: port, etcd: 1, talos: 2 },
+            kubernetes: None,
+            etcd: None,
+            etcd_metrics: None,
+            talos: None,
+            hypervisor: None,
+            allowed_playbooks: Vec::new(),
+            allowed_unproven: Vec::new(),
+            snapshots: None,
+            maintenance: Vec::new(),
+            thresholds: defib_engine::threshold::ThresholdOverrides::default(),
+            api_fallback: Some(ApiFallbackConfig {
+                listen: Some(address),
+                max_connections: connections,
+                kubeconfig: None,
+            }),
+            logs_dir: None,
+            cluster_api: None,
+            owner: None,
+            runbook: None,
+        };
+        let saved = BTreeMap::from([("prod".to_owned(), route)]);
+        let fallbacks = ApiFallbacks::start(std::slice::from_ref(&cluster), &saved).unwrap();
+        FallbackFixture { nodes: listeners.into_iter().map(Some).collect(), fallbacks, address, cluster }
+    }
+
+    async fn connect(&self) -> TcpStream {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            match TcpStream::connect(self.address).await {
+                Ok(stream) => return stream,
+                Err(error) => assert!(Instant::now() < deadline, "{error}"),
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    async fn accept_on(&self, node: usize) -> TcpStream {
+        let listener = self.nodes[node - 1].as_ref().unwrap();
+        timeout(TIMEOUT, listener.accept()).await.expect("a connection comes here").unwrap().0
+    }
+
+    /// Connects a client and sends its first byte, without which the connection is not forwarded.
+    async fn connect_and_greet(&self) -> TcpStream {
+        let mut client = self.connect().await;
+        client.write_all(b"!").await.unwrap();
+        client
+    }
+
+    /// Returns both ends of a connection that this node accepted.
+    async fn connect_pair(&self, node: usize) -> (TcpStream, TcpStream) {
+        let (client, mut server) = tokio::join!(self.connect_and_greet(), self.accept_on(node));
+        assert_eq!(timeout(TIMEOUT, server.read_u8()).await.expect("it is heard").unwrap(), b'!');
+        (client, server)
+    }
+
+    fn set_route(&self, ready: &[&str], suspect: &[&str]) {
+        self.fallbacks.set_route("prod", route(ready, suspect));
+    }
+
+    fn reload(&mut self, change: impl FnOnce(&mut ClusterConfig)) {
+        change(&mut self.cluster);
+        self.fallbacks = self.fallbacks.reconfigured(std::slice::from_ref(&self.cluster), &BTreeMap::new()).unwrap();
+    }
+
+    fn stop_node(&mut self, node: usize) {
+        self.nodes[node - 1] = None;
+    }
+}
+
+fn route(ready: &[&str], suspect: &[&str]) -> ApiRoute {
+    let names = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+    ApiRoute { ready: names(ready), suspect: names(suspect), ..ApiRoute::default() }
+}
+
+/// Reads to the end of the stream, and returns the bytes or the error kind.
+async fn read_remaining(stream: &mut TcpStream) -> Result<Vec<u8>, ErrorKind> {
+    let mut bytes = Vec::new();
+    let read = timeout(TIMEOUT, stream.read_to_end(&mut bytes)).await.expect("it ends");
+    read.map(|_| bytes).map_err(|error| error.kind())
+}
+
+async fn assert_forwarded(from: &mut TcpStream, to: &mut TcpStream) {
+    from.write_all(b"hello").await.unwrap();
+    let mut received = [0; 5];
+    timeout(TIMEOUT, to.read_exact(&mut received)).await.expect("it is heard").unwrap();
+    assert_eq!(&received, b"hello");
+}
+
+async fn assert_reset(stream: &mut TcpStream) {
+    assert_eq!(read_remaining(stream).await, Err(ErrorKind::ConnectionReset));
+}
+
+#[tokio::test]
+async fn supports_half_close() {
+    let fixture = FallbackFixture::new(1, 8, route(&["n1"], &[])).await;
+    let (mut client, mut server) = fixture.connect_pair(1).await;
+    assert_forwarded(&mut client, &mut server).await;
+    assert_forwarded(&mut server, &mut client).await;
+    client.shutdown().await.unwrap();
+    assert_eq!(read_remaining(&mut server).await.as_deref(), Ok(&b""[..]));
+    let long = vec![7; 3 * relay::CHUNK_BYTES + 1];
+    server.write_all(&long).await.unwrap();
+    drop(server);
+    assert!(read_remaining(&mut client).await.as_deref() == Ok(&long), "all of it, after we said our last");
+}
+
+#[tokio::test]
+async fn propagates_reset() {
+    let fixture = FallbackFixture::new(1, 8, route(&["n1"], &[])).await;
+    let (mut client, mut server) = fixture.connect_pair(1).await;
+    assert_forwarded(&mut client, &mut server).await;
+    server.set_zero_linger().unwrap();
+    drop(server);
+    assert_reset(&mut client).await;
+    let (client, mut server) = fixture.connect_pair(1).await;
+    client.set_zero_linger().unwrap();
+    drop(client);
+    assert_reset(&mut server).await;
+}
+
+#[tokio::test]
+async fn slow_reader_blocks_only_its_own_connection() {
+    let fixture = FallbackFixture::new(1, 8, route(&["n1"], &[])).await;
+    let (mut slow, mut server) = fixture.connect_pair(1).await;
+    let long = 64 * 1024 * 1024;
+    let sender = tokio::spawn(async move {
+        server.write_all(&vec![1; long]).await.unwrap();
+        server
+    });
+    let (mut client, mut other_server) = fixture.connect_pair(1).await;
+    for _ in 0..20 {
+        assert_forwarded(&mut client, &mut other_server).await;
+        assert_forwarded(&mut other_server, &mut client).await;
+        sleep(Duration::from_millis(5)).await;
+    }
+    assert!(!sender.is_finished(), "nothing keeps 64 MiB for a client that does not read");
+    let mut bytes = vec![0; long];
+    timeout(TIMEOUT, slow.read_exact(&mut bytes)).await.expect("all of it comes").unwrap();
+    assert!(bytes.iter().all(|&byte| byte == 1));
+    drop(sender.await.unwrap());
+    assert_eq!(read_remaining(&mut slow).await.as_deref(), Ok(&b""[..]));
+}
+
+#[tokio::test]
+async fn when_the_server_dies_the_next_connection_goes_to_another() {
+    let mut fixture = FallbackFixture::new(3, 8, route(&["n2", "n3", "n1"], &[])).await;
+    let (mut client, mut server) = fixture.connect_pair(2).await;
+    assert_forwarded(&mut server, &mut client).await;
+    fixture.stop_node(2);
+    server.set_zero_linger().unwrap();
+    drop(server);
+    assert_reset(&mut client).await;
+    let (mut client, mut server) = fixture.connect_pair(3).await;
+    assert_forwarded(&mut client, &mut server).await;
+}
+
+#[tokio::test]
+async fn resets_connection_that_no_server_accepts() {
+    let mut fixture = FallbackFixture::new(2, 8, route(&["n1"], &["n2"])).await;
+    fixture.stop_node(1);
+    fixture.stop_node(2);
+    let mut client = fixture.connect().await;
+    client.write_all(b"a greeting that nobody reads").await.unwrap();
+    assert_reset(&mut client).await;
+}
+
+#[tokio::test]
+async fn unresponsive_server_does_not_block_others() {
+    let mut fixture = FallbackFixture::new(2, 8, route(&["n1", "n2"], &[])).await;
+    let address = fixture.nodes[0].as_ref().unwrap().local_addr().unwrap();
+    fixture.stop_node(1);
+    // A full queue of connections that nobody accepts: the kernel drops further attempts without an answer.
+    let unresponsive = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    unresponsive.set_reuse_address(true).unwrap();
+    unresponsive.bind(&address.into()).unwrap();
+    unresponsive.listen(0).unwrap();
+    let mut waiting = Vec::new();
+    while let Ok(Ok(stream)) = timeout(Duration::from_millis(200), TcpStream::connect(address)).await {
+        waiting.push(stream);
+        assert!(waiting.len() < 64, "the queue has no end");
+    }
+    let (mut client, mut server) = fixture.connect_pair(2).await;
+    assert_forwarded(&mut client, &mut server).await;
+}
+
+#[tokio::test]
+async fn resets_only_connections_over_the_limit() {
+    let fixture = FallbackFixture::new(1, 2, route(&["n1"], &[])).await;
+    let (mut first, mut first_server) = fixture.connect_pair(1).await;
+    let (mut second, mut second_server) = fixture.connect_pair(1).await;
+    assert_reset(&mut fixture.connect().await).await;
+    assert_forwarded(&mut first, &mut first_server).await;
+    assert_forwarded(&mut second, &mut second_server).await;
+    first.shutdown().await.unwrap();
+    drop(first_server);
+    assert_eq!(read_remaining(&mut first).await.as_deref(), Ok(&b""[..]));
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        // The slot becomes free shortly after the connection ends.
+        let mut client = fixture.connect().await;
+        // The client may have been reset already.
+        let _ = client.write_all(b"!").await;
+        let accepted = timeout(Duration::from_millis(500), fixture.nodes[0].as_ref().unwrap().accept()).await;
+        if let Ok(Ok((mut server, _))) = accepted {
+            assert_eq!(server.read_u8().await.unwrap(), b'!');
+            assert_forwarded(&mut client, &mut server).await;
+            break;
+        }
+        assert!(Instant::now() < deadline, "the place never becomes free");
+    }
+}
+
+#[tokio::test]
+async fn cuts_connection_only_if_server_left_route_and_another_is_ready() {
+    let fixture = FallbackFixture::new(3, 8, route(&["n1", "n2"], &[])).await;
+    let (mut client, mut server) = fixture.connect_pair(1).await;
+    for (ready, suspect) in [(&["n2", "n1"][..], &[][..]), (&["n2"], &["n1"]), (&[], &["n1"]), (&[], &[])] {
+        fixture.set_route(ready, suspect);
+        assert_forwarded(&mut client, &mut server).await;
+        sleep(Duration::from_millis(30)).await;
+        assert_forwarded(&mut server, &mut client).await;
+    }
+    fixture.set_route(&["n2"], &["n3"]);
+    assert_reset(&mut client).await;
+    assert_reset(&mut server).await;
+    let (mut client, mut server) = fixture.connect_pair(2).await;
+    assert_forwarded(&mut client, &mut server).await;
+}
+
+#[tokio::test]
+async fn uses_saved_route_or_any_server_before_first_probe() {
+    let fixture = FallbackFixture::new(3, 8, route(&["n3"], &[])).await;
+    drop(fixture.connect_pair(3).await);
+    let mut fixture = FallbackFixture::new(3, 8, ApiRoute::default()).await;
+    fixture.stop_node(1);
+    let (mut client, mut server) = fixture.connect_pair(2).await;
+    assert_forwarded(&mut client, &mut server).await;
+}
+
+#[tokio::test]
+async fn forwards_hundreds_of_idle_connections() {
+    let fixture = FallbackFixture::new(1, 200, route(&["n1"], &[])).await;
+    let mut pairs = Vec::new();
+    for _ in 0..200 {
+        pairs.push(fixture.connect_pair(1).await);
+    }
+    for (client, server) in pairs.iter_mut().rev() {
+        assert_forwarded(client, server).await;
+        assert_forwarded(server, client).await;
+    }
+}
+
+#[tokio::test]
+async fn stops_when_dropped() {
+    let fixture = FallbackFixture::new(1, 8, route(&["n1"], &[])).await;
+    let (mut client, mut server) = fixture.connect_pair(1).await;
+    assert_forwarded(&mut client, &mut server).await;
+    drop(fixture.fallbacks);
+    // The kernel decides whether the shutdown reaches a connection as a reset or as a normal close.
+    let end = read_remaining(&mut client).await;
+    assert!(end == Ok(Vec::new()) || end == Err(ErrorKind::ConnectionReset), "{end:?}");
+    let deadline = Instant::now() + TIMEOUT;
+    while TcpStream::connect(fixture.address).await.is_ok() {
+        assert!(Instant::now() < deadline, "it still listens");
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_reload_cuts_connections_only_if_the_listener_or_the_nodes_change() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut fixture = FallbackFixture::new(2, 8, route(&["n2"], &[])).await;
+    let (mut client, mut server) = fixture.connect_pair(2).await;
+    fixture.reload(|cluster| {
+        cluster.snapshots = Some(SnapshotSchedule { interval: TIMEOUT, keep: 1, dir: directory.path().into() });
+        cluster.ports.etcd += 1;
+        let file = directory.path().join("out");
+        let kubeconfig = FallbackKubeconfig { file, source: None, context: None, server_name: None };
+        cluster.api_fallback.as_mut().unwrap().kubeconfig = Some(kubeconfig);
+    });
+    drop(fixture.connect_pair(2).await);
+    assert_forwarded(&mut client, &mut server).await;
+    assert_forwarded(&mut server, &mut client).await;
+
+    let mut old = fixture.fallbacks.clusters["prod"].listener.as_ref().unwrap().alive.clone();
+    fixture.reload(|cluster| cluster.api_fallback.as_mut().unwrap().max_connections = 9);
+    let end = read_remaining(&mut client).await;
+    assert!(end == Ok(Vec::new()) || end == Err(ErrorKind::ConnectionReset), "{end:?}");
+    // The old listener may close a moment after its connections.
+    super::wait_closed(&mut old).await;
+    let (mut client, mut server) = fixture.connect_pair(2).await;
+    assert_forwarded(&mut client, &mut server).await;
+}
+
+#[tokio::test]
+async fn new_listener_starts_after_old_one_stops() {
+    let (alive, old) = watch::channel(());
+    let (routes, new) = (watch::channel(ApiRoute::default()), watch::channel(()));
+    let mut fixture = FallbackFixture::new(1, 8, ApiRoute::default()).await;
+    let address = fixture.nodes[0].as_ref().unwrap().local_addr().unwrap();
+    fixture.stop_node(1);
+    fixture.cluster.api_fallback.as_mut().unwrap().listen = Some(address);
+    let listener = PendingFallbackTask {
+        settings: ListenerSettings::from_cluster(&fixture.cluster).unwrap(),
+        routes: routes.1,
+        alive: new.0,
+    };
+    tokio::spawn(run_tasks(FallbackTaskChanges {
+        listeners: vec![listener],
+        writers: Vec::new(),
+        stopping: vec![old],
+    }));
+    for _ in 0..10 {
+        tokio::task::yield_now().await;
+    }
+    assert!(std::net::TcpStream::connect(address).is_err(), "the old one may still have the address");
+    drop(alive);
+    fixture.address = address;
+    fixture.connect().await;
+}

@@ -1,0 +1,83 @@
+//! One dial for all callers that want the same connection.
+//!
+//! All kinds of requests to a machine begin at once, when defib starts and when the machine has rebooted. Without this
+//! module each request would dial separately and abort its handshake at its own deadline. So the first caller spawns a
+//! task that dials. The other callers wait for the same task, each until its own deadline, and a late connection serves
+//! the next request. Actions do not use this: each has its own connection.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use defib_base::awake_time::{AwakeInstant, timeout_at};
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use tokio::sync::watch;
+
+use crate::client::ProbeError;
+use crate::client::handshake_queue::HandshakeLimitError;
+
+/// A dial lasts at most this long, whatever the deadlines of its callers are.
+pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The progress of a dial.
+#[derive(Clone, Debug)]
+pub(super) enum DialState<Speaker> {
+    /// The machine has not answered yet.
+    Connecting,
+    /// The machine has accepted. The handshake is queued locally, so a timeout here is not the server's fault.
+    Queued,
+    /// The handshake is in progress, and the server has not finished it.
+    Handshaking,
+    /// The connection, or the reason why there is none.
+    Finished(Result<Speaker, ProbeError>),
+}
+
+/// The latest dial, shared by all callers that wait for it.
+#[derive(Debug)]
+pub(super) struct SharedDial<Speaker>(Mutex<Option<watch::Receiver<DialState<Speaker>>>>);
+
+impl<Speaker> Default for SharedDial<Speaker> {
+    fn default() -> Self {
+        SharedDial(Mutex::new(None))
+    }
+}
+
+impl<Speaker: Clone + Send + Sync + 'static> SharedDial<Speaker> {
+    /// Waits for the dial in progress, or starts `dial`.
+    ///
+    /// # Errors
+    /// [`ProbeError`]: why there is no connection, or which stage the dial had reached at `deadline`.
+    pub(super) async fn join_or_start<F: Future<Output = Result<Speaker, ProbeError>> + Send + 'static>(
+        &self,
+        deadline: AwakeInstant,
+        dial: impl FnOnce(Arc<watch::Sender<DialState<Speaker>>>) -> F,
+    ) -> Result<Speaker, ProbeError> {
+        let mut progress = {
+            let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let in_flight = latest
+                .take()
+                .filter(|dial| !matches!(*dial.borrow(), DialState::Finished(_)) && dial.has_changed().is_ok());
+            let progress = in_flight.unwrap_or_else(|| {
+                let (sender, receiver) = watch::channel(DialState::Connecting);
+                let sender = Arc::new(sender);
+                let dial_future = dial(Arc::clone(&sender));
+                tokio::spawn(async move { sender.send_replace(DialState::Finished(dial_future.await)) });
+                receiver
+            });
+            latest.insert(progress).clone()
+        };
+        let finished =
+            async { progress.wait_for(|dial| matches!(dial, DialState::Finished(_))).await.map(|dial| dial.clone()) };
+        let state = match timeout_at(deadline, finished).await {
+            Ok(Ok(dial)) => dial,
+            // The dial task is gone because its runtime is shutting down.
+            Ok(Err(_)) => DialState::Finished(Err(ProbeFailure::Reset.into())),
+            Err(_) => progress.borrow().clone(),
+        };
+        match state {
+            DialState::Finished(result) => result,
+            DialState::Connecting => Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()),
+            DialState::Queued => Err(ProbeError::local(HandshakeLimitError)),
+            DialState::Handshaking => Err(ProbeFailure::Timeout(TimeoutStage::Handshake).into()),
+        }
+    }
+}

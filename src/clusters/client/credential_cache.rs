@@ -1,0 +1,408 @@
+//! In-memory credential cache. A separate thread reads the credential, so a hung disk blocks no caller.
+//!
+//! A credential is cached for [`CREDENTIAL_TTL`]. After that, the next caller starts a reload and waits for it only
+//! briefly. If the disk hangs or the files are unusable (most likely a half-finished rotation), the previous credential
+//! stays in use until its certificate expires, and the credentials probe reports the problem. Each credential has at
+//! most one reader thread, however long it hangs, and that thread does not block process exit. File contents are parsed
+//! in `tls` and `talos`.
+
+use std::fmt::Debug;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use defib_base::awake_time::{self, timeout_at};
+use defib_engine::observation::UnknownCause;
+use hyper::header::HeaderValue;
+use rustls::ClientConfig;
+use tokio::sync::watch;
+
+use super::ProbeError;
+
+/// How long a credential is cached, and so the longest delay before a rotated certificate is used.
+pub const CREDENTIAL_TTL: Duration = Duration::from_secs(5);
+
+/// How long a failed read is cached. Shorter, because someone may be fixing the files.
+pub const CREDENTIAL_ERROR_TTL: Duration = Duration::from_millis(500);
+
+/// How long a caller waits for a reload before it gets the previous credential. A local file takes microseconds.
+const RELOAD_WAIT: Duration = Duration::from_millis(100);
+
+/// Stack size of the reader thread, which needs little.
+const READER_STACK_BYTES: usize = 512 * 1024;
+
+/// The source of a credential. Reading may block.
+pub trait CredentialSource: Debug + Send + Sync + 'static {
+    /// Reads the current credential. Implementations cache the parts that have not changed.
+    ///
+    /// # Errors
+    /// [`ProbeError::Unknown`] for a local problem.
+    fn read(&self) -> Result<ClientAuth, ProbeError>;
+
+    /// Returns the metadata of the most recently read credential, even if it has expired.
+    fn metadata(&self) -> CredentialMetadata;
+}
+
+/// The TLS configuration and authorization header that a connection needs.
+#[derive(Clone, Debug)]
+pub struct ClientAuth {
+    /// The client certificate, if any, and the trusted CAs.
+    pub tls: Arc<ClientConfig>,
+    /// The `Authorization` header of every HTTP request, if the credential is a token.
+    pub authorization: Option<HeaderValue>,
+}
+
+impl From<Arc<ClientConfig>> for ClientAuth {
+    fn from(tls: Arc<ClientConfig>) -> ClientAuth {
+        ClientAuth { tls, authorization: None }
+    }
+}
+
+impl ClientAuth {
+    /// Returns whether the credential is unchanged since `other` was read.
+    pub(super) fn is_same_as(&self, other: &ClientAuth) -> bool {
+        Arc::ptr_eq(&self.tls, &other.tls) && self.authorization == other.authorization
+    }
+}
+
+/// The metadata of a credential. Does not include the private key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CredentialMetadata {
+    /// Expiry time of the certificate. `None` if it was never read.
+    pub not_after: Option<SystemTime>,
+    /// Total validity period of the certificate.
+    pub lifetime: Option<Duration>,
+    /// The certificate's organizations, in order: Talos roles or Kubernetes groups.
+    pub groups: Vec<String>,
+    /// The endpoints listed in the credential file, if any.
+    pub endpoints: Vec<String>,
+    /// Paths of the certificate file and the CA file.
+    pub files: Option<(PathBuf, PathBuf)>,
+    /// The latest expiry time among the trusted CAs.
+    pub ca_not_after: Option<SystemTime>,
+}
+
+/// A credential that is cached in memory and reloaded in the background.
+#[derive(Debug)]
+pub struct CredentialCache {
+    source: Arc<dyn CredentialSource>,
+    ttl: Duration,
+    state: Arc<watch::Sender<CredentialCacheState>>,
+}
+
+#[derive(Debug, Default)]
+struct CredentialCacheState {
+    last_read: Option<CredentialRead>,
+    /// The last usable credential and its metadata.
+    last_good: Option<(ClientAuth, CredentialMetadata)>,
+    /// When the reader thread started. `None` if no read is in progress.
+    reading_since: Option<Instant>,
+}
+
+/// The result of one read of the credential.
+#[derive(Clone, Debug)]
+struct CredentialRead {
+    finished_at: Instant,
+    auth: Result<ClientAuth, ProbeError>,
+    /// Why the current files are unusable, while the previous credential stays in use.
+    reload_error: Option<ProbeError>,
+    metadata: CredentialMetadata,
+}
+
+/// The status of one of defib's credentials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CredentialStatus {
+    /// Empty if the credential was never read.
+    pub metadata: CredentialMetadata,
+    /// Why the credential cannot be used or reloaded.
+    pub problem: Option<String>,
+}
+
+impl CredentialCache {
+    /// Creates the cache without reading the source.
+    #[must_use]
+    pub fn new(source: impl CredentialSource) -> CredentialCache {
+        CredentialCache { source: Arc::new(source), ttl: CREDENTIAL_TTL, state: Arc::default() }
+    }
+
+    /// Returns the TLS configuration, for callers that send no authorization header. See
+    /// [`CredentialCache::client_auth`].
+    ///
+    /// # Errors
+    /// As [`CredentialCache::client_auth`].
+    pub async fn client_config(&self, deadline: awake_time::AwakeInstant) -> Result<Arc<ClientConfig>, ProbeError> {
+        Ok(self.client_auth(deadline).await?.tls)
+    }
+
+    /// Returns the cached credential, reloading it if it is stale.
+    ///
+    /// # Errors
+    /// [`ProbeError::Unknown`] if the credential is unusable, or the first read did not finish by `deadline`.
+    pub async fn client_auth(&self, deadline: awake_time::AwakeInstant) -> Result<ClientAuth, ProbeError> {
+        let now = Instant::now();
+        let (last, started_at) = {
+            let state = self.state.borrow();
+            if let Some(last) = state.last_read.as_ref().filter(|last| last.valid_for(now, self.ttl)) {
+                return last.auth.clone();
+            }
+            (state.last_read.clone(), state.reading_since)
+        };
+        let started_at = match started_at {
+            Some(started_at) => started_at,
+            None => self.start_read(now)?,
+        };
+        let remaining = RELOAD_WAIT.saturating_sub(started_at.elapsed());
+        let wait_until =
+            if last.is_some() { deadline.min(awake_time::AwakeInstant::now() + remaining) } else { deadline };
+        match (self.wait_for_read(wait_until).await, last) {
+            (Some(read), _) | (None, Some(read)) => read.auth,
+            (None, None) => Err(ProbeError::Unknown(UnknownCause::LocalError(hung_read_message(started_at)))),
+        }
+    }
+
+    /// Reloads the credential and returns its status. A read that does not finish by `deadline` is reported as a
+    /// problem.
+    pub async fn check_status(&self, deadline: awake_time::AwakeInstant) -> CredentialStatus {
+        let now = Instant::now();
+        let started_at = self.state.borrow().reading_since;
+        let started_at = match started_at.map_or_else(|| self.start_read(now), Ok) {
+            Ok(started_at) => started_at,
+            Err(error) => {
+                return CredentialStatus {
+                    metadata: CredentialMetadata::default(),
+                    problem: Some(error_message(&error)),
+                };
+            }
+        };
+        let finished = self.wait_for_read(deadline).await;
+        let hang_problem = finished.is_none().then(|| hung_read_message(started_at));
+        let last = finished.or_else(|| self.state.borrow().last_read.clone());
+        let describe_problem = |last: &CredentialRead| match (&last.reload_error, &last.auth) {
+            (Some(error), _) => Some(format!("{}; the one that was read before still serves", error_message(error))),
+            (None, Err(error)) => Some(error_message(error)),
+            (None, Ok(_)) => None,
+        };
+        let problem = last.as_ref().and_then(describe_problem);
+        CredentialStatus {
+            metadata: last.map(|last| last.metadata).unwrap_or_default(),
+            problem: hang_problem.or(problem),
+        }
+    }
+
+    /// Starts a read unless one is in progress, and returns its start time.
+    fn start_read(&self, now: Instant) -> Result<Instant, ProbeError> {
+        let mut started_at = None;
+        self.state.send_if_modified(|state| {
+            started_at = state.reading_since;
+            state.reading_since = Some(started_at.unwrap_or(now));
+            false
+        });
+        if let Some(started_at) = started_at {
+            return Ok(started_at);
+        }
+        let (source, state) = (Arc::clone(&self.source), Arc::clone(&self.state));
+        let thread = std::thread::Builder::new().name("credential".to_owned()).stack_size(READER_STACK_BYTES);
+        let spawned = thread.spawn(move || {
+            let (auth, metadata) = (source.read(), source.metadata());
+            state.send_modify(|state| state.record_read(auth, metadata));
+        });
+        if let Err(error) = spawned {
+            self.state.send_modify(|state| state.reading_since = None);
+            return Err(ProbeError::Unknown(UnknownCause::LocalError(format!(
+                "cannot start a thread that reads our credential: {error}"
+            ))));
+        }
+        Ok(now)
+    }
+
+    /// Waits for the current read. Returns `None` if it does not finish by `deadline`.
+    async fn wait_for_read(&self, deadline: awake_time::AwakeInstant) -> Option<CredentialRead> {
+        let mut state = self.state.subscribe();
+        let finished = timeout_at(deadline, state.wait_for(|state| state.reading_since.is_none())).await;
+        finished.ok()?.ok()?.last_read.clone()
+    }
+}
+
+impl CredentialCacheState {
+    /// Records the result of a read. Logs a fallback to the previous credential once.
+    fn record_read(&mut self, auth: Result<ClientAuth, ProbeError>, metadata: CredentialMetadata) {
+        let finished_at = Instant::now();
+        self.reading_since = None;
+        let is_unexpired =
+            |metadata: &CredentialMetadata| metadata.not_after.is_none_or(|not_after| not_after > SystemTime::now());
+        let read = match (auth, self.last_good.clone().filter(|(_, metadata)| is_unexpired(metadata))) {
+            (Ok(auth), _) => {
+                self.last_good = Some((auth.clone(), metadata.clone()));
+                CredentialRead { finished_at, auth: Ok(auth), reload_error: None, metadata }
+            }
+            (Err(error), Some((previous, metadata))) => {
+                if self.last_read.as_ref().is_none_or(|last| last.reload_error.is_none()) {
+                    tracing::warn!("{}; the one that was read before still serves", error_message(&error));
+                }
+                CredentialRead { finished_at, auth: Ok(previous), reload_error: Some(error), metadata }
+            }
+            (Err(error), None) => CredentialRead { finished_at, auth: Err(error), reload_error: None, metadata },
+        };
+        self.last_read = Some(read);
+    }
+}
+
+impl CredentialRead {
+    fn valid_for(&self, now: Instant, valid_for: Duration) -> bool {
+        let valid_for = if self.auth.is_ok() && self.reload_error.is_none() { valid_for } else { CREDENTIAL_ERROR_TTL };
+        now.saturating_duration_since(self.finished_at) < valid_for
+    }
+}
+
+fn hung_read_message(started_at: Instant) -> String {
+    format!("our credential is not read: its disk does not answer since {} ms", started_at.elapsed().as_millis())
+}
+
+fn error_message(error: &ProbeError) -> String {
+    match error {
+        ProbeError::Unknown(UnknownCause::LocalError(text)) => text.clone(),
+        error => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+    use std::sync::mpsc::{Receiver, Sender, channel};
+
+    use super::*;
+
+    /// A source whose reads block until the test sends a result.
+    #[derive(Debug)]
+    struct BlockingSource {
+        results: Mutex<Receiver<Result<Arc<ClientConfig>, ProbeError>>>,
+    }
+
+    impl CredentialSource for BlockingSource {
+        fn read(&self) -> Result<ClientAuth, ProbeError> {
+            let result = self.results.lock().unwrap().recv();
+            result
+                .unwrap_or(Err(ProbeError::Unknown(UnknownCause::LocalError("gone".to_owned()))))
+                .map(ClientAuth::from)
+        }
+
+        fn metadata(&self) -> CredentialMetadata {
+            CredentialMetadata { not_after: Some(in_an_hour()), ..CredentialMetadata::default() }
+        }
+    }
+
+    /// The same instant for the whole test.
+    fn in_an_hour() -> SystemTime {
+        static AT: std::sync::LazyLock<SystemTime> =
+            std::sync::LazyLock::new(|| SystemTime::now() + Duration::from_secs(3_600));
+        *AT
+    }
+
+    fn blocking_cache() -> (CredentialCache, Sender<Result<Arc<ClientConfig>, ProbeError>>) {
+        let (sender, receiver) = channel();
+        (
+            CredentialCache {
+                ttl: Duration::ZERO,
+                ..CredentialCache::new(BlockingSource { results: Mutex::new(receiver) })
+            },
+            sender,
+        )
+    }
+
+    fn empty_tls_config() -> Arc<ClientConfig> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        Arc::new(builder.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth())
+    }
+
+    fn short_deadline() -> awake_time::AwakeInstant {
+        awake_time::AwakeInstant::now() + Duration::from_millis(50)
+    }
+
+    fn local_error(text: &str) -> ProbeError {
+        ProbeError::Unknown(UnknownCause::LocalError(text.to_owned()))
+    }
+
+    #[tokio::test]
+    async fn hung_first_read_fails_at_deadline() {
+        let (cache, sender) = blocking_cache();
+        for _ in 0..3 {
+            let deadline = short_deadline();
+            let Err(ProbeError::Unknown(UnknownCause::LocalError(reason))) = cache.client_config(deadline).await else {
+                unreachable!()
+            };
+            assert!(reason.contains("does not answer"), "{reason}");
+            assert!(awake_time::AwakeInstant::now() >= deadline);
+        }
+        let status = cache.check_status(short_deadline()).await;
+        assert!(status.problem.unwrap().contains("does not answer"));
+        assert_eq!(status.metadata.not_after, None);
+        sender.send(Ok(empty_tls_config())).unwrap();
+        cache.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await.unwrap();
+        // Only one thread reads, however many callers wait, so no second result is consumed.
+        drop(sender);
+        let status = cache.check_status(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await;
+        assert_eq!(status.problem.as_deref(), Some("gone; the one that was read before still serves"));
+    }
+
+    #[tokio::test]
+    async fn uses_cached_credential_while_disk_hangs() {
+        let (cache, sender) = blocking_cache();
+        let first = empty_tls_config();
+        sender.send(Ok(Arc::clone(&first))).unwrap();
+        cache.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(10)).await.unwrap();
+        // The disk now hangs and the deadline is far away: callers get the previous credential.
+        for _ in 0..3 {
+            let again = cache.client_config(awake_time::AwakeInstant::now() + Duration::from_secs(600)).await.unwrap();
+            assert!(Arc::ptr_eq(&first, &again));
+        }
+        let status = cache.check_status(short_deadline()).await;
+        assert_eq!(status.metadata.not_after, Some(in_an_hour()));
+        assert!(status.problem.unwrap().contains("does not answer"));
+    }
+
+    /// Polls until the cache returns `expected`. On a busy machine a reload can take longer than the caller waits, and
+    /// the caller then gets the previous credential again.
+    async fn wait_for_config(cache: &CredentialCache, expected: &Arc<ClientConfig>) {
+        let started_at = std::time::Instant::now();
+        while !cache.client_config(short_deadline()).await.is_ok_and(|config| Arc::ptr_eq(&config, expected)) {
+            assert!(started_at.elapsed() < Duration::from_secs(30), "it is never picked up");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn picks_up_rotation_and_retries_failed_read_soon() {
+        let (cache, sender) = blocking_cache();
+        let long_deadline = || awake_time::AwakeInstant::now() + Duration::from_secs(10);
+        sender.send(Err(local_error("half rotated"))).unwrap();
+        assert_eq!(cache.client_config(long_deadline()).await.unwrap_err(), local_error("half rotated"));
+        let fixed = empty_tls_config();
+        sender.send(Ok(Arc::clone(&fixed))).unwrap();
+        // The earlier error stays cached briefly.
+        assert!(cache.client_config(long_deadline()).await.is_err());
+        wait_for_config(&cache, &fixed).await;
+        sender.send(Err(local_error("no pair"))).unwrap();
+        let status = cache.check_status(long_deadline()).await;
+        assert_eq!(status.metadata.not_after, Some(in_an_hour()));
+        assert_eq!(status.problem.as_deref(), Some("no pair; the one that was read before still serves"));
+        assert!(
+            Arc::ptr_eq(&cache.client_config(long_deadline()).await.unwrap(), &fixed),
+            "half a rotation takes no sight away"
+        );
+        let rotated = empty_tls_config();
+        sender.send(Ok(Arc::clone(&rotated))).unwrap();
+        wait_for_config(&cache, &rotated).await;
+    }
+
+    #[test]
+    fn does_not_fall_back_to_expired_certificate() {
+        let mut state = CredentialCacheState::default();
+        state.record_read(
+            Ok(empty_tls_config().into()),
+            CredentialMetadata { not_after: Some(SystemTime::UNIX_EPOCH), ..CredentialMetadata::default() },
+        );
+        state.record_read(Err(local_error("no pair")), CredentialMetadata::default());
+        assert_eq!(state.last_read.unwrap().auth.unwrap_err(), local_error("no pair"));
+    }
+}

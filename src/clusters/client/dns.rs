@@ -1,0 +1,102 @@
+//! Resolves and connects to host names. The system resolver runs outside the main loop.
+
+use std::fmt::Display;
+use std::io::{Error, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use defib_base::awake_time::{AwakeInstant, timeout_at};
+use defib_engine::observation::{ProbeFailure, UnknownCause};
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::ProbeError;
+use super::failure::dial;
+
+/// At most this many addresses of a name are tried.
+const ADDRESSES_MAX: usize = 9;
+/// The next address is tried after this delay, while earlier attempts continue.
+const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(100);
+/// How long the result of a lookup is used. The system's resolver does not report the TTL.
+const LOOKUP_TTL: Duration = Duration::from_secs(10);
+const FAILED_LOOKUP_TTL: Duration = Duration::from_secs(2);
+
+/// Resolves `host` to at least one address. An IP address resolves to itself.
+///
+/// # Errors
+/// The resolver's error. The resolver may be slow.
+pub async fn resolve_host(host: &str, port: u16) -> Result<Vec<SocketAddr>, Error> {
+    if let Ok(address) = host.parse::<IpAddr>() {
+        return Ok(vec![SocketAddr::new(address, port)]);
+    }
+    let found: Vec<_> = tokio::net::lookup_host((host, port)).await?.take(ADDRESSES_MAX).collect();
+    if found.is_empty() { Err(Error::new(ErrorKind::NotFound, "the name has no address")) } else { Ok(found) }
+}
+
+/// Connects to the first address that accepts a connection. An address that does not answer delays the next one only
+/// by [`NEXT_ADDRESS_AFTER`].
+///
+/// # Errors
+/// [`ProbeError`] with the address that failed last.
+pub async fn dial_first(addresses: &[SocketAddr], deadline: AwakeInstant) -> Result<TcpStream, ProbeError> {
+    if let [address] = addresses {
+        return dial(*address, deadline).await;
+    }
+    let (mut untried, mut attempts, mut last_error) =
+        (addresses.iter(), JoinSet::new(), ProbeFailure::Unreachable.into());
+    loop {
+        if let Some(address) = untried.next() {
+            attempts.spawn(dial(*address, deadline));
+        }
+        let next_at =
+            if untried.len() == 0 { deadline + NEXT_ADDRESS_AFTER } else { AwakeInstant::now() + NEXT_ADDRESS_AFTER };
+        match timeout_at(next_at, attempts.join_next()).await {
+            Ok(Some(Ok(Ok(stream)))) => return Ok(stream),
+            Ok(Some(Ok(Err(error)))) => last_error = error,
+            Ok(Some(Err(error))) => last_error = ProbeError::local(error),
+            Ok(None) => return Err(last_error),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Caches the addresses of a host name that is dialled every second. At most one lookup runs at a time.
+#[derive(Debug, Default)]
+pub(super) struct DnsCache(Mutex<DnsCacheState>);
+
+type LookupResult = Result<Vec<SocketAddr>, ProbeError>;
+
+#[derive(Debug, Default)]
+struct DnsCacheState {
+    running: Option<JoinHandle<Result<Vec<SocketAddr>, Error>>>,
+    /// The most recent result and its expiry time.
+    newest: Option<(LookupResult, AwakeInstant)>,
+}
+
+impl DnsCache {
+    /// Resolves `name`, with port 0. A failed lookup is a local error, because the cluster's clients may use a
+    /// different resolver.
+    pub(super) async fn resolve(&self, name: &str, deadline: AwakeInstant) -> LookupResult {
+        let resolve_error = |reason: &dyn Display| {
+            ProbeError::Unknown(UnknownCause::LocalError(format!("{name} cannot be resolved: {reason}")))
+        };
+        let DnsCacheState { running, newest } = &mut *self.0.lock().await;
+        if let Some((result, _)) = newest.as_ref().filter(|(_, valid_until)| AwakeInstant::now() < *valid_until) {
+            return result.clone();
+        }
+        let owned_name = name.to_owned();
+        let lookup = running.get_or_insert_with(|| tokio::spawn(async move { resolve_host(&owned_name, 0).await }));
+        let Ok(joined) = timeout_at(deadline, lookup).await else {
+            return newest
+                .as_ref()
+                .map_or_else(|| Err(resolve_error(&"the resolver does not answer")), |(stale, _)| stale.clone());
+        };
+        let result = joined
+            .map_err(|error| resolve_error(&error))
+            .and_then(|found| found.map_err(|error| resolve_error(&error)));
+        let valid_for = if result.is_ok() { LOOKUP_TTL } else { FAILED_LOOKUP_TTL };
+        (*running, *newest) = (None, Some((result.clone(), AwakeInstant::now() + valid_for)));
+        result
+    }
+}

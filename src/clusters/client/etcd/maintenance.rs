@@ -1,0 +1,123 @@
+//! Calls that modify etcd's store or leader: compaction, defragmentation, disarming an alarm, and moving the leader.
+//! Each is idempotent, except that a second leader move fails because the member that gets the call no longer leads.
+//! `execute` decides when they are called.
+
+use std::time::Duration;
+
+use defib_base::awake_time::AwakeInstant;
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions, GetOptions};
+use tonic::{Code, Status};
+
+use super::{EtcdMemberClient, MAX_MEMBERS, PROBE_KEY, to_grpc_status};
+use crate::client::ProbeError;
+
+impl EtcdMemberClient {
+    /// Compacts the store: drops every revision but the newest of each key, physically. Defragmentation can then free
+    /// the space. Returns the revision.
+    ///
+    /// # Errors
+    /// [`ProbeError`].
+    pub async fn compact(&self, deadline: AwakeInstant) -> Result<i64, ProbeError> {
+        self.call(time_left(deadline), |client| async move {
+            let mut kv = client.kv_client();
+            let newest = kv.get(PROBE_KEY, Some(GetOptions::new().with_count_only())).await.map_err(to_grpc_status)?;
+            let revision = newest.header().map_or(0, etcd_client::ResponseHeader::revision);
+            let options = CompactionOptions::new().with_physical();
+            match kv.compact(revision, Some(options)).await.map_err(to_grpc_status) {
+                Ok(_) => Ok(revision),
+                Err(status) if is_compacted(&status) => Ok(revision),
+                Err(status) => Err(status),
+            }
+        })
+        .await
+    }
+
+    /// Rewrites the member's database without its free pages. The member serves no requests meanwhile.
+    ///
+    /// # Errors
+    /// [`ProbeError`].
+    pub async fn defragment(&self, deadline: AwakeInstant) -> Result<(), ProbeError> {
+        self.call(time_left(deadline), |client| async move {
+            client.maintenance_client().defragment().await.map(drop).map_err(to_grpc_status)
+        })
+        .await
+    }
+
+    /// Transfers leadership from this member, which must be the leader, to the member with ID `target_id`.
+    ///
+    /// # Errors
+    /// [`ProbeError`], also if this member is not the leader.
+    pub async fn move_leader(&self, target_id: u64, deadline: AwakeInstant) -> Result<(), ProbeError> {
+        self.call(time_left(deadline), |client| async move {
+            client.maintenance_client().move_leader(target_id).await.map(drop).map_err(to_grpc_status)
+        })
+        .await
+    }
+
+    /// Removes the member with this id from the cluster. The request must go to another member. It is no error if the
+    /// member was already removed.
+    ///
+    /// # Errors
+    /// [`ProbeError`].
+    pub async fn remove_member(&self, id: u64, deadline: AwakeInstant) -> Result<(), ProbeError> {
+        self.call(time_left(deadline), |client| async move {
+            match client.cluster_client().member_remove(id).await.map_err(to_grpc_status) {
+                Err(status) if status.code() == Code::NotFound => Ok(()),
+                result => result.map(drop),
+            }
+        })
+        .await
+    }
+
+    /// Disarms the CORRUPT alarm of the member with this ID.
+    ///
+    /// # Errors
+    /// [`ProbeError`].
+    pub async fn disarm_corrupt(&self, id: u64, deadline: AwakeInstant) -> Result<(), ProbeError> {
+        self.call(time_left(deadline), |client| async move {
+            let mut options = AlarmOptions::new();
+            options.with_member(id);
+            let mut maintenance = client.maintenance_client();
+            maintenance
+                .alarm(AlarmAction::Deactivate, AlarmType::Corrupt, Some(options))
+                .await
+                .map(drop)
+                .map_err(to_grpc_status)
+        })
+        .await
+    }
+
+    /// Disarms the NOSPACE alarm of every member that raised it. Returns the number of those members.
+    ///
+    /// # Errors
+    /// [`ProbeError`].
+    pub async fn disarm_no_space(&self, deadline: AwakeInstant) -> Result<usize, ProbeError> {
+        self.call(time_left(deadline), |client| async move {
+            let mut maintenance = client.maintenance_client();
+            let raised = maintenance.alarm(AlarmAction::Get, AlarmType::Nospace, None).await;
+            let raised = raised.map_err(to_grpc_status)?;
+            let is_no_space = |alarm: &&etcd_client::AlarmMember| alarm.alarm() == AlarmType::Nospace;
+            let members: Vec<u64> =
+                raised.alarms().iter().filter(is_no_space).take(MAX_MEMBERS).map(|alarm| alarm.member_id()).collect();
+            for member in &members {
+                let mut options = AlarmOptions::new();
+                options.with_member(*member);
+                maintenance
+                    .alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(options))
+                    .await
+                    .map_err(to_grpc_status)?;
+            }
+            Ok(members.len())
+        })
+        .await
+    }
+}
+
+/// Nothing is left to compact, because the API server compacted at this very revision.
+fn is_compacted(status: &Status) -> bool {
+    status.code() == Code::OutOfRange && status.message().contains("compacted")
+}
+
+fn time_left(deadline: AwakeInstant) -> Duration {
+    deadline.saturating_duration_since(AwakeInstant::now())
+}

@@ -1,0 +1,81 @@
+//! Limits the number of concurrent TLS handshakes.
+//!
+//! A handshake costs ten times as much as a request on an open connection. When hundreds start at once, all of them
+//! time out and start again. A handshake with an unresponsive server holds its permit only briefly, so it does not
+//! delay the others.
+
+use std::time::Duration;
+
+use defib_base::awake_time::{AwakeInstant, timeout, timeout_at};
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio_rustls::Connect;
+use tokio_rustls::client::TlsStream;
+
+use super::{ProbeError, failure};
+
+/// At most this many handshakes run at once.
+const CONCURRENT_HANDSHAKES_MAX: usize = 32;
+/// A handshake holds its permit for at most this long, and then continues without one.
+const PERMIT_HOLD_MAX: Duration = Duration::from_millis(100);
+
+static HANDSHAKE_PERMITS: Semaphore = Semaphore::const_new(CONCURRENT_HANDSHAKES_MAX);
+
+/// No handshake permit became free, so no request was sent to the server.
+#[derive(Debug, thiserror::Error)]
+#[error("too many handshakes of ours were under way")]
+pub(crate) struct HandshakeLimitError;
+
+/// Waits for a permit, calls `on_start`, and performs the handshake.
+///
+/// # Errors
+/// [`ProbeError`]. It is a local error if no permit was free by `deadline`.
+pub(crate) async fn run_handshake(
+    deadline: AwakeInstant,
+    mut handshake: Connect<TcpStream>,
+    on_start: impl FnOnce(),
+) -> Result<TlsStream<TcpStream>, ProbeError> {
+    // The semaphore is never closed.
+    let permit =
+        timeout_at(deadline, HANDSHAKE_PERMITS.acquire()).await.map_err(|_| ProbeError::local(HandshakeLimitError))?;
+    on_start();
+    let limited = async {
+        if let Ok(result) = timeout(PERMIT_HOLD_MAX, &mut handshake).await {
+            return result;
+        }
+        drop(permit);
+        handshake.await
+    };
+    let result = timeout_at(deadline, limited).await.map_err(|_| ProbeFailure::Timeout(TimeoutStage::Handshake))?;
+    result.map_err(|error| failure::probe_error_from_io(&error, TimeoutStage::Handshake))
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::observation::UnknownCause;
+
+    use super::*;
+    use crate::client::channel::CachedConnection;
+    use crate::client::testing::{LOOPBACK, LoopbackServer, TestCa};
+    use crate::client::tls::PemCredentialLoader;
+
+    #[tokio::test]
+    async fn missing_permit_is_a_local_error() {
+        let ca = TestCa::new();
+        let directory = tempfile::tempdir().unwrap();
+        let config = PemCredentialLoader::new(&ca.write_credential(directory.path())).client_config().unwrap();
+        let server = LoopbackServer::tls(ca.mtls_acceptor(LOOPBACK, 2100), |_| std::future::pending()).await;
+        let all_permits =
+            HANDSHAKE_PERMITS.acquire_many(u32::try_from(CONCURRENT_HANDSHAKES_MAX).unwrap()).await.unwrap();
+        let connection = CachedConnection::new(server.address);
+        let query = connection.call(
+            |_| std::future::ready(Ok(config.clone())),
+            Duration::from_millis(50),
+            |_| std::future::ready(Ok(())),
+        );
+        let result = query.await;
+        drop(all_permits);
+        assert!(matches!(result, Err(ProbeError::Unknown(UnknownCause::LocalError(_)))), "{result:?}");
+    }
+}

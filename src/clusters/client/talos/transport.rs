@@ -1,0 +1,45 @@
+//! Routes calls to a machine. A control plane's Talos API proxies a call to the machine in its `node` header.
+
+use std::net::{IpAddr, SocketAddr};
+
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+
+use super::hung_calls::HungCallGuard;
+use super::{TALOS_API_PORT, TalosClient};
+
+/// A gRPC channel whose calls all go to one machine.
+pub(super) type TalosTransport = InterceptedService<Channel, ProxyTarget>;
+
+/// The value of the `node` header. `None` addresses the connected machine, which would dial itself if given its own
+/// address.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ProxyTarget(Option<IpAddr>);
+
+impl Interceptor for ProxyTarget {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(node) = self.0 {
+            let node = node.to_string().parse().map_err(|_| Status::invalid_argument("not an address"))?;
+            request.metadata_mut().insert("node", node);
+        }
+        Ok(request)
+    }
+}
+
+impl TalosClient {
+    /// Makes this control plane proxy every call to `node`.
+    #[must_use]
+    pub fn proxying_to(self, node: IpAddr) -> TalosClient {
+        TalosClient {
+            proxy_target: ProxyTarget(Some(node)),
+            hung_calls: HungCallGuard::for_address(SocketAddr::new(node, TALOS_API_PORT)),
+            ..self
+        }
+    }
+
+    pub(super) fn transport(&self, channel: Channel) -> TalosTransport {
+        InterceptedService::new(channel, self.proxy_target)
+    }
+}

@@ -1,0 +1,225 @@
+//! Describes what a failed TLS handshake or a broken session says about the server.
+//!
+//! rustls describes most causes by its own identifiers, but the reader of a finding needs to know what is wrong and on
+//! which side. Each cause that an operator can encounter has a sentence here; the others have a number.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use defib_engine::observation::{ProbeFailure, TlsFault};
+use defib_engine::time::UnixMs;
+use rustls::pki_types::UnixTime;
+use rustls::{AlertDescription, CertificateError, Error, OtherError, PeerIncompatible};
+
+use crate::client::{certificate, sanitize_detail};
+
+/// Classifies a rustls error as a failure of the server.
+#[must_use]
+pub fn classify_tls_error(error: &Error) -> ProbeFailure {
+    let text = match error {
+        // One example is plain HTTP on the port.
+        Error::InvalidMessage(_) => return ProbeFailure::Malformed("not TLS".to_owned()),
+        Error::InvalidCertificate(fault) => return classify_certificate_error(fault),
+        Error::AlertReceived(alert) => {
+            return ProbeFailure::Tls {
+                fault: TlsFault::Alert(u8::from(*alert)),
+                detail: sanitize_detail(&describe_alert(*alert)),
+            };
+        }
+        Error::PeerIncompatible(reason) => describe_incompatibility(reason).to_owned(),
+        Error::NoCertificatesPresented => "it shows no certificate".to_owned(),
+        Error::DecryptError => "what it sent was changed on the way".to_owned(),
+        Error::PeerSentOversizedRecord => "it sent more than TLS allows at once".to_owned(),
+        _ => "it does not keep to the rules of TLS".to_owned(),
+    };
+    ProbeFailure::Tls { fault: TlsFault::Other, detail: sanitize_detail(&text) }
+}
+
+/// The certificate was issued by this CA, which defib does not trust.
+#[derive(Debug, thiserror::Error)]
+#[error("the CA {0} is unknown")]
+struct UnknownCaError(String);
+
+/// Adds the CA's name, which rustls omits, to an unknown-issuer error.
+pub(super) fn with_ca_name(error: Error, last_certificate: &[u8]) -> Error {
+    match &error {
+        // A CA that was recreated under its old name signs with a different key.
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            match certificate::describe_issuer(last_certificate) {
+                Some(name) => CertificateError::Other(OtherError(Arc::new(UnknownCaError(name)))).into(),
+                None => error,
+            }
+        }
+        _ => error,
+    }
+}
+
+/// The certificate is not in the operator's list of pinned certificates. Holds its fingerprint.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct UnpinnedCertificateError(String);
+
+/// Returns the error for a certificate that is not pinned.
+pub(crate) fn unpinned_certificate_error(fingerprint: String) -> Error {
+    CertificateError::Other(OtherError(Arc::new(UnpinnedCertificateError(fingerprint)))).into()
+}
+
+fn classify_certificate_error(error: &CertificateError) -> ProbeFailure {
+    let format_time = |time: &UnixTime| {
+        humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_secs(time.as_secs()))
+    };
+    let to_unix_ms =
+        |time: &UnixTime| i64::try_from(time.as_secs()).ok().and_then(|secs| secs.checked_mul(1_000)).map(UnixMs);
+    let (fault, text) = match error {
+        CertificateError::ExpiredContext { not_after, .. } => {
+            (TlsFault::Expired(to_unix_ms(not_after)), format!("its certificate expired at {}", format_time(not_after)))
+        }
+        CertificateError::Expired => (TlsFault::Expired(None), "its certificate expired".to_owned()),
+        CertificateError::NotValidYetContext { not_before, .. } => (
+            TlsFault::NotYetValid(to_unix_ms(not_before)),
+            format!("its certificate is not valid before {}", format_time(not_before)),
+        ),
+        CertificateError::NotValidYet => (TlsFault::NotYetValid(None), "its certificate is not valid yet".to_owned()),
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            (TlsFault::UnknownAuthority(String::new()), "its certificate comes from an unknown CA".to_owned())
+        }
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            (TlsFault::WrongName, "its certificate is for another address".to_owned())
+        }
+        CertificateError::Other(OtherError(error)) if error.is::<UnknownCaError>() => {
+            let name = error.downcast_ref().map_or_else(String::new, |UnknownCaError(name)| name.clone());
+            let text = format!("its certificate comes from an unknown CA: {name}");
+            (TlsFault::UnknownAuthority(name), text)
+        }
+        CertificateError::Other(OtherError(error)) if error.is::<UnpinnedCertificateError>() => {
+            (TlsFault::Other, format!("its certificate is not listed; it has the fingerprint {error}"))
+        }
+        error => (TlsFault::Other, describe_other_certificate_error(error).to_owned()),
+    };
+    ProbeFailure::Tls { fault, detail: sanitize_detail(&text) }
+}
+
+fn describe_other_certificate_error(error: &CertificateError) -> &'static str {
+    match error {
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "its certificate is not a server's"
+        }
+        CertificateError::Revoked => "its certificate is revoked",
+        CertificateError::BadEncoding | CertificateError::UnhandledCriticalExtension => {
+            "its certificate cannot be understood"
+        }
+        // At present this means P-521 and DSA. rustls has the exact algorithm in a field that will be renamed.
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "its certificate is signed in a way that defib cannot check (P-521, for one)"
+        }
+        _ => "its certificate was not accepted",
+    }
+}
+
+fn describe_incompatibility(reason: &PeerIncompatible) -> &'static str {
+    match reason {
+        PeerIncompatible::ServerDoesNotSupportTls12Or13
+        | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig
+        | PeerIncompatible::Tls12NotOffered
+        | PeerIncompatible::Tls12NotOfferedOrEnabled => "it speaks neither TLS 1.2 nor TLS 1.3",
+        PeerIncompatible::NoCertificateRequestSignatureSchemesInCommon => "it does not take a key of our kind",
+        _ => "it knows no way of encryption that we know",
+    }
+}
+
+/// The alerts with which a server rejects the client certificate, and the meaning of each.
+const CLIENT_REJECTION_ALERTS: [(AlertDescription, &str); 9] = [
+    (AlertDescription::BadCertificate, "it does not accept our certificate"),
+    (AlertDescription::UnsupportedCertificate, "it does not accept a certificate of our kind: is it a client's?"),
+    (AlertDescription::CertificateRevoked, "our certificate is revoked"),
+    (AlertDescription::CertificateExpired, "our certificate has expired, by its clock"),
+    (AlertDescription::CertificateUnknown, "it does not accept our certificate"),
+    (AlertDescription::CertificateRequired, "it wants a client certificate"),
+    (AlertDescription::UnknownCA, "it does not know the CA of our certificate"),
+    (AlertDescription::AccessDenied, "it denies us access"),
+    // The client's CA was recreated under its old name.
+    (AlertDescription::DecryptError, "our certificate is signed by another CA than its own"),
+];
+
+fn describe_alert(alert: AlertDescription) -> String {
+    if let Some(text) = describe_rejection_alert(alert) {
+        return text.to_owned();
+    }
+    match alert {
+        AlertDescription::HandshakeFailure | AlertDescription::InsufficientSecurity => {
+            "it knows no way of encryption that we know".to_owned()
+        }
+        AlertDescription::ProtocolVersion => "it speaks neither TLS 1.2 nor TLS 1.3".to_owned(),
+        AlertDescription::UnrecognisedName => "it does not know the address by which we call it".to_owned(),
+        AlertDescription::NoApplicationProtocol => "it does not speak the protocol that we want behind TLS".to_owned(),
+        AlertDescription::InternalError => "it failed inside during the TLS handshake".to_owned(),
+        alert => format!("it ended TLS with the alert {}", u8::from(alert)),
+    }
+}
+
+fn describe_rejection_alert(alert: AlertDescription) -> Option<&'static str> {
+    CLIENT_REJECTION_ALERTS.iter().find(|(known, _)| *known == alert).map(|(_, text)| *text)
+}
+
+/// Returns the reason if the server rejected the client certificate. A rejection says nothing about the server's
+/// health. With TLS 1.3 it arrives with the first response, after a handshake that seemed to succeed.
+#[must_use]
+pub fn client_rejection(error: &Error) -> Option<&'static str> {
+    match error {
+        Error::AlertReceived(alert) => describe_rejection_alert(*alert),
+        _ => None,
+    }
+}
+
+/// Like `client_rejection`, for an error of which only the message is left.
+pub(crate) fn client_rejection_from_message(text: &str) -> Option<&'static str> {
+    let has_message = |(alert, _): &&(AlertDescription, &str)| Error::AlertReceived(*alert).to_string() == text;
+    CLIENT_REJECTION_ALERTS.iter().find(has_message).map(|(_, text)| *text)
+}
+
+/// Returns the rustls error inside an I/O error, if any.
+#[must_use]
+pub fn as_rustls_error(error: &std::io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(error: &Error) -> String {
+        classify_tls_error(error).to_string()
+    }
+
+    /// Detects rustls identifiers, which join words in camel case, such as `UnknownCA`.
+    fn is_plain_prose(text: &str) -> bool {
+        let is_camel_case =
+            |word: &str| word.chars().zip(word.chars().skip(1)).any(|(a, b)| a.is_lowercase() && b.is_uppercase());
+        !text.split_whitespace().any(is_camel_case) && !text.contains(['{', '('])
+    }
+
+    #[test]
+    fn alert_messages_contain_no_rustls_identifiers() {
+        assert!(!is_plain_prose("received fatal alert: BadCertificate"), "the judge can fail");
+        for number in 0..=255 {
+            let error = Error::AlertReceived(AlertDescription::from(number));
+            assert!(is_plain_prose(&message(&error)), "{}", message(&error));
+            assert_eq!(client_rejection(&error), client_rejection_from_message(&error.to_string()));
+        }
+    }
+
+    #[test]
+    fn fixable_errors_have_specific_messages() {
+        let cases: [(Error, &str); 5] = [
+            (CertificateError::UnknownIssuer.into(), "unknown CA"),
+            (CertificateError::NotValidForName.into(), "for another address"),
+            (CertificateError::InvalidPurpose.into(), "not a server's"),
+            (PeerIncompatible::ServerDoesNotSupportTls12Or13.into(), "neither TLS 1.2 nor TLS 1.3"),
+            (Error::General("SomeThing { x: 1 }".to_owned()), "rules of TLS"),
+        ];
+        for (error, expected) in cases {
+            assert!(message(&error).contains(expected) && is_plain_prose(&message(&error)), "{}", message(&error));
+        }
+    }
+}

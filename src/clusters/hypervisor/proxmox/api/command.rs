@@ -1,0 +1,269 @@
+//! Sends VM commands to Proxmox, each at most once.
+//!
+//! A POST starts a task and returns its ID. The task's exit status is the result, because many rejections appear only
+//! there. If the response to a POST is lost, defib does not resend it, but looks for a task that did not exist before,
+//! which does not depend on any clock. Changing the CPU weight starts no task, so the configuration shows that result.
+//! If defib finds nothing, the result is unknown and the command may have been executed.
+//!
+//! Does not check whether the command helped. A VM may still be paused after a successful reset.
+
+use std::time::Duration;
+
+use defib_base::awake_time;
+use defib_engine::observation::{ProbeFailure, TimeoutStage};
+use hyper::Method;
+use tokio::time::Instant;
+
+use super::response::{ProxmoxResponse, send_request};
+use super::wire::{ProxmoxTask, ProxmoxTaskList, ProxmoxVmConfig, Upid};
+use super::{FailoverError, ProxmoxClient, VmRef, endpoint_deadline, percent_encode, tasks_path};
+use crate::client::credential_cache::ClientAuth;
+use crate::client::{ProbeError, sanitize_detail};
+
+/// How often defib checks a running task.
+const TASK_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A command for a virtual machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VmCommand<'a> {
+    /// Starts the machine.
+    Start,
+    /// Resumes a paused machine. A running machine is not changed.
+    Resume,
+    /// Presses the reset button. This bypasses the resource manager, and a paused machine stays paused afterwards.
+    Reset,
+    /// Changes the VM's CPU weight, with immediate effect.
+    SetCpuUnits {
+        /// From 1 to 10000 under cgroup v2.
+        cpu_units: u64,
+        /// The digest of the configuration that defib read. If the configuration has changed since, Proxmox refuses.
+        digest: &'a str,
+    },
+}
+
+/// How a successful command completed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VmCommandStatus {
+    /// Proxmox executed the command.
+    Done,
+    /// Proxmox's HA resource manager accepted the command and executes it later.
+    Queued,
+}
+
+/// The error of a VM command.
+#[derive(Debug, thiserror::Error)]
+pub enum VmCommandError {
+    /// The command was never sent: nothing was done.
+    #[error("nothing was sent: {0}")]
+    NotSent(ProbeError),
+    /// Proxmox refused the command and did nothing.
+    #[error("refused: {0}")]
+    Refused(String),
+    /// There was no definite response: the command may have been executed.
+    #[error("no clear answer: {0}")]
+    Unanswered(String),
+}
+
+/// The configuration has no token for commands.
+#[derive(Debug, thiserror::Error)]
+#[error("the configuration has no token that may act (`act`)")]
+struct MissingActTokenError;
+
+/// A task that exits with one of these messages has done nothing. After any other error it may have done part of its
+/// work.
+const TASK_REFUSALS: [&str; 6] =
+    ["VM is locked", " already running", " not running", "unable to connect to VM", "can't lock file", "no quorum"];
+
+impl VmCommand<'_> {
+    /// Returns the task types that this command may start. If empty, the response itself is the result.
+    fn task_kinds(self) -> &'static [&'static str] {
+        match self {
+            VmCommand::Start => &["qmstart", HA_START_TASK],
+            VmCommand::Resume => &["qmresume"],
+            VmCommand::Reset => &["qmreset"],
+            VmCommand::SetCpuUnits { .. } => &[],
+        }
+    }
+
+    /// Returns the method, the path and the form body.
+    fn request_parts(self, vm: VmRef<'_>) -> (Method, String, String) {
+        let post = |action: &str| (Method::POST, vm.path(&format!("status/{action}")), String::new());
+        match self {
+            VmCommand::Start => post("start"),
+            VmCommand::Resume => post("resume"),
+            VmCommand::Reset => post("reset"),
+            VmCommand::SetCpuUnits { cpu_units, digest } => {
+                (Method::PUT, vm.path("config"), format!("cpuunits={cpu_units}&digest={}", percent_encode(digest)))
+            }
+        }
+    }
+}
+
+/// The task type with which the HA resource manager accepts a start.
+const HA_START_TASK: &str = "hastart";
+
+impl ProxmoxClient {
+    /// Sends a command and waits for it to finish. The command is not sent unless a connection is up by `send_before`.
+    ///
+    /// # Errors
+    /// [`VmCommandError`] says whether the command may have been executed.
+    pub async fn execute(
+        &self,
+        vm: VmRef<'_>,
+        command: VmCommand<'_>,
+        send_before: Instant,
+        timeout: Duration,
+    ) -> Result<VmCommandStatus, VmCommandError> {
+        let now = awake_time::AwakeInstant::now();
+        let deadline = now + timeout;
+        let send_by = deadline.min(now + send_before.saturating_duration_since(Instant::now()));
+        let act = self
+            .act_credential
+            .as_ref()
+            .ok_or_else(|| VmCommandError::NotSent(ProbeError::local(MissingActTokenError)))?;
+        let auth = act.client_auth(send_by).await.map_err(VmCommandError::NotSent)?;
+        let earlier_tasks = match command.task_kinds() {
+            [] => Vec::new(),
+            _ => self.list_own_tasks(&auth, vm, command, send_by).await.map_err(VmCommandError::NotSent)?,
+        };
+        let response = self.send_command(&auth, vm, command, (send_before, send_by), deadline).await?;
+        match (response, command) {
+            (Ok(response), _) if !response.is_success() => {
+                Err(VmCommandError::Refused(response.to_error().to_string()))
+            }
+            (Ok(_), VmCommand::SetCpuUnits { .. }) => Ok(VmCommandStatus::Done),
+            (Ok(response), _) => {
+                match response.parse_data::<String>().ok().and_then(|name| name.parse::<Upid>().ok()) {
+                    Some(task) => self.await_task(&auth, &task, deadline).await,
+                    None => self.find_and_await_task(&auth, vm, command, &earlier_tasks, deadline).await,
+                }
+            }
+            (Err(_), VmCommand::SetCpuUnits { cpu_units, .. }) => {
+                self.await_cpu_units(&auth, vm, cpu_units, deadline).await
+            }
+            (Err(_), _) => self.find_and_await_task(&auth, vm, command, &earlier_tasks, deadline).await,
+        }
+    }
+
+    /// Sends the command to the first endpoint that accepts a connection and reaches the host. The inner result is the
+    /// response, or the error that lost it.
+    async fn send_command(
+        &self,
+        auth: &ClientAuth,
+        vm: VmRef<'_>,
+        command: VmCommand<'_>,
+        (send_before, send_by): (Instant, awake_time::AwakeInstant),
+        deadline: awake_time::AwakeInstant,
+    ) -> Result<Result<ProxmoxResponse, ProbeError>, VmCommandError> {
+        let (method, path, form) = command.request_parts(vm);
+        let (endpoints, mut failover_error) = (self.endpoints_by_preference(Some(vm.host)), FailoverError::default());
+        for (attempt, (_, endpoint)) in endpoints.iter().enumerate() {
+            let request =
+                endpoint.build_request(auth, method.clone(), &path, &form).map_err(VmCommandError::NotSent)?;
+            let stream = match endpoint.connect(auth, endpoint_deadline(send_by, endpoints.len() - attempt)).await {
+                Ok(stream) => stream,
+                Err(error) => {
+                    failover_error.record(error);
+                    continue;
+                }
+            };
+            // Deadlines are extended while defib itself is suspended, but the permission is not.
+            if Instant::now() > send_before {
+                return Err(VmCommandError::NotSent(ProbeFailure::Timeout(TimeoutStage::Handshake).into()));
+            }
+            // Reserve the remaining time for finding out what happened if no response arrives.
+            match send_request(stream, request, endpoint_deadline(deadline, 2)).await {
+                Ok(response) if response.was_not_forwarded() => failover_error.record(response.to_error()),
+                Ok(response) if response.is_host_unreachable() => return Ok(Err(response.to_error())),
+                response => return Ok(response),
+            }
+        }
+        Err(VmCommandError::NotSent(failover_error.into()))
+    }
+
+    /// Lists the tasks for this command type that defib's token started on this VM, newest first.
+    async fn list_own_tasks(
+        &self,
+        auth: &ClientAuth,
+        vm: VmRef<'_>,
+        command: VmCommand<'_>,
+        deadline: awake_time::AwakeInstant,
+    ) -> Result<Vec<Upid>, ProbeError> {
+        let (_, response) =
+            self.get_with_failover(auth, &tasks_path(vm.host, Some(vm.id)), Some(vm.host), deadline).await?;
+        let ProxmoxTaskList(tasks) = response.parse_data()?;
+        let is_own = |upid: &Upid| upid.user == self.act_token_id && command.task_kinds().contains(&upid.kind.as_str());
+        Ok(tasks.into_iter().map(|task| task.upid).filter(is_own).collect())
+    }
+
+    /// Looks for the task of a command whose response was lost, and waits for it to finish.
+    async fn find_and_await_task(
+        &self,
+        auth: &ClientAuth,
+        vm: VmRef<'_>,
+        command: VmCommand<'_>,
+        earlier_tasks: &[Upid],
+        deadline: awake_time::AwakeInstant,
+    ) -> Result<VmCommandStatus, VmCommandError> {
+        while awake_time::AwakeInstant::now() < deadline {
+            let tasks = self.list_own_tasks(auth, vm, command, deadline).await.unwrap_or_default();
+            if let Some(task) = tasks.iter().find(|task| !earlier_tasks.contains(task)) {
+                return self.await_task(auth, task, deadline).await;
+            }
+            awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
+        }
+        Err(VmCommandError::Unanswered("the answer was lost, and no task of it is found".to_owned()))
+    }
+
+    /// Waits for a task to finish, ignoring failed status requests.
+    async fn await_task(
+        &self,
+        auth: &ClientAuth,
+        upid: &Upid,
+        deadline: awake_time::AwakeInstant,
+    ) -> Result<VmCommandStatus, VmCommandError> {
+        let path = format!("nodes/{}/tasks/{}/status", percent_encode(&upid.host), percent_encode(&upid.to_string()));
+        while awake_time::AwakeInstant::now() < deadline {
+            let response = self.get_with_failover(auth, &path, Some(&upid.host), deadline).await;
+            if let Ok(task) = response.and_then(|(_, response)| response.parse_data::<ProxmoxTask>())
+                && let Some(succeeded) = task.succeeded()
+            {
+                if !succeeded {
+                    return Err(task_error(&task.exit_status.unwrap_or_default()));
+                }
+                return Ok(if upid.kind == HA_START_TASK { VmCommandStatus::Queued } else { VmCommandStatus::Done });
+            }
+            awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
+        }
+        Err(VmCommandError::Unanswered(format!("the task {upid} has not ended")))
+    }
+
+    /// Polls the configuration for the new CPU weight after the response was lost.
+    async fn await_cpu_units(
+        &self,
+        auth: &ClientAuth,
+        vm: VmRef<'_>,
+        cpu_units: u64,
+        deadline: awake_time::AwakeInstant,
+    ) -> Result<VmCommandStatus, VmCommandError> {
+        while awake_time::AwakeInstant::now() < deadline {
+            let response = self.get_with_failover(auth, &vm.path("config?current=1"), Some(vm.host), deadline).await;
+            let config = response.and_then(|(_, response)| response.parse_data::<ProxmoxVmConfig>());
+            if config.is_ok_and(|config| config.cpu_units == Some(cpu_units)) {
+                return Ok(VmCommandStatus::Done);
+            }
+            awake_time::sleep_until(deadline.min(awake_time::AwakeInstant::now() + TASK_POLL_INTERVAL)).await;
+        }
+        Err(VmCommandError::Unanswered("the answer was lost, and the share is still another one".to_owned()))
+    }
+}
+
+/// Returns the error for a task that failed with this exit status.
+fn task_error(exit_status: &str) -> VmCommandError {
+    let exit_status = sanitize_detail(exit_status);
+    if TASK_REFUSALS.iter().any(|refusal| exit_status.contains(refusal)) {
+        VmCommandError::Refused(exit_status)
+    } else {
+        VmCommandError::Unanswered(format!("the task ended with {exit_status:?}"))
+    }
+}

@@ -1,0 +1,187 @@
+//! Archives the log lines around an incident before log rotation deletes them.
+//!
+//! An archive starts ten minutes before its incident and grows until the incident closes or its quota is used up. Half
+//! of the quota is for the time before the incident. For workers, only the kernel log is archived. All archives share a
+//! quarter of the disk limit; beyond that, the oldest are deleted.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::path::Path;
+
+use super::store::append_to_file;
+use super::{
+    LogDirectory, LogLine, LogReader, LogStream, NodeLog, disk_usage, encode_file_name, ignore_not_found, list_dir,
+    modified_ms, second_level_dirs,
+};
+
+/// Archives get the disk limit divided by this number.
+pub(super) const ARCHIVE_QUOTA_DIVISOR: u64 = 4;
+/// Number of maximum-size archives that fit in the archive quota.
+const FULL_ARCHIVE_COUNT: u64 = 4;
+/// How long before its incident an archive starts.
+const LOOKBACK_MS: i64 = 10 * 60_000;
+
+/// An open incident whose logs are archived.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ArchivedIncident {
+    pub cluster: String,
+    /// The incident ID, such as `I-7`.
+    pub id: String,
+    pub control_plane_nodes: Vec<String>,
+}
+
+/// Writes the incident archives. Performs blocking disk I/O.
+#[derive(Debug)]
+pub struct IncidentLogArchiver {
+    log_dir: LogDirectory,
+    /// The quota of all archives together.
+    bytes_max: u64,
+    open_archives: BTreeMap<ArchivedIncident, Vec<StreamArchive>>,
+}
+
+/// The archive of one log stream of one node.
+#[derive(Debug)]
+struct StreamArchive {
+    source: LogReader,
+    destination: NodeLog,
+    stream: LogStream,
+    remaining_bytes: u64,
+}
+
+impl IncidentLogArchiver {
+    /// `bytes_max` is the limit of the whole log directory.
+    #[must_use]
+    pub fn new(log_dir: LogDirectory, bytes_max: u64) -> IncidentLogArchiver {
+        IncidentLogArchiver { log_dir, bytes_max: bytes_max / ARCHIVE_QUOTA_DIVISOR, open_archives: BTreeMap::new() }
+    }
+
+    /// Archives the lines received since the last call, for the open incidents and one final time for those that
+    /// closed.
+    ///
+    /// # Errors
+    /// The directory cannot be read or written. The next call resumes.
+    pub fn archive(&mut self, open_incidents: &[ArchivedIncident], now_ms: i64) -> io::Result<()> {
+        let closed: Vec<_> =
+            self.open_archives.extract_if(.., |incident, _| !open_incidents.contains(incident)).collect();
+        let mut grown = false;
+        for mut stream_archive in closed.into_iter().flat_map(|(_, stream_archives)| stream_archives) {
+            grown |= stream_archive.copy_new_lines(&self.log_dir)?;
+        }
+        for incident in open_incidents {
+            match self.open_archives.get_mut(incident) {
+                Some(stream_archives) => {
+                    for stream_archive in stream_archives {
+                        grown |= stream_archive.copy_new_lines(&self.log_dir)?;
+                    }
+                }
+                None => {
+                    self.open_archives.insert(incident.clone(), self.start_archive(incident, now_ms)?);
+                    grown = true;
+                }
+            }
+        }
+        if grown { self.enforce_quota() } else { Ok(()) }
+    }
+
+    fn start_archive(
+        &self,
+        ArchivedIncident { cluster, id, control_plane_nodes: nodes }: &ArchivedIncident,
+        now_ms: i64,
+    ) -> io::Result<Vec<StreamArchive>> {
+        let control_planes: Vec<String> = nodes.iter().map(|node| encode_file_name(node)).collect();
+        let mut workers: Vec<String> =
+            self.log_dir.list_node_logs(cluster)?.into_iter().map(|(name, _)| name).collect();
+        workers.retain(|name| !control_planes.contains(name));
+        let quota = self.bytes_max / FULL_ARCHIVE_COUNT;
+        let mut stream_archives = Vec::new();
+        for (names, streams, quota) in
+            [(control_planes, &LogStream::ALL[..], quota / 4 * 3), (workers, &[LogStream::Kernel], quota / 4)]
+        {
+            let quota = quota / (names.len() * streams.len()).max(1) as u64;
+            for (name, &stream) in names.iter().flat_map(|name| streams.iter().map(move |stream| (name, stream))) {
+                let source = NodeLog(self.log_dir.nodes_dir().join(encode_file_name(cluster)).join(name));
+                let destination = NodeLog(self.log_dir.incident_dir(cluster, id).join(name));
+                // The archive may already exist: the incident may have reopened, or defib may have restarted.
+                let last_ms = destination
+                    .read_since(&[stream], i64::MIN)
+                    .try_fold(i64::MIN, |_, line| line.map(|line| line.received_ms))?;
+                let used =
+                    ignore_not_found(destination.segment_path(stream, 0).metadata())?.map_or(0, |file| file.len());
+                let source = source.read_since(&[stream], (now_ms - LOOKBACK_MS).max(last_ms + 1));
+                let mut stream_archive =
+                    StreamArchive { source, destination, stream, remaining_bytes: quota.saturating_sub(used) };
+                stream_archive.copy_backlog(&self.log_dir)?;
+                stream_archives.push(stream_archive);
+            }
+        }
+        Ok(stream_archives)
+    }
+
+    fn enforce_quota(&self) -> io::Result<()> {
+        let mut archives = Vec::new();
+        for archive_dir in second_level_dirs(&self.log_dir.incidents_dir())? {
+            let (last_ms, bytes) = measure_archive(&archive_dir)?;
+            archives.push((last_ms, bytes, archive_dir));
+        }
+        archives.sort();
+        let mut total: u64 = archives.iter().map(|(_, bytes, _)| bytes).sum();
+        for (_, bytes, archive_dir) in archives {
+            if total > self.bytes_max {
+                ignore_not_found(std::fs::remove_dir_all(archive_dir))?;
+                total -= bytes;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl StreamArchive {
+    /// Copies the newest existing lines, using at most half of the quota.
+    fn copy_backlog(&mut self, log_dir: &LogDirectory) -> io::Result<()> {
+        let (mut newest, mut bytes) = (VecDeque::new(), 0);
+        for line in self.source.by_ref().filter(is_evidence) {
+            let encoded = line?.to_json_line();
+            bytes += encoded.len() as u64;
+            newest.push_back(encoded);
+            while bytes > self.remaining_bytes / 2 {
+                bytes -= newest.pop_front().map_or(bytes, |oldest| oldest.len() as u64);
+            }
+        }
+        self.remaining_bytes -= bytes;
+        self.write(log_dir, &Vec::from(newest).concat()).map(drop)
+    }
+
+    /// Copies newly received lines until the quota is used up. Returns whether any were copied.
+    fn copy_new_lines(&mut self, log_dir: &LogDirectory) -> io::Result<bool> {
+        let mut bytes = Vec::new();
+        while self.remaining_bytes > 0
+            && let Some(line) = self.source.find(is_evidence)
+        {
+            let encoded = line?.to_json_line();
+            let remaining = self.remaining_bytes.checked_sub(encoded.len() as u64);
+            self.remaining_bytes = remaining.unwrap_or(0);
+            bytes.extend(remaining.map(|_| encoded).unwrap_or_default());
+        }
+        self.write(log_dir, &bytes)
+    }
+
+    fn write(&self, log_dir: &LogDirectory, bytes: &[u8]) -> io::Result<bool> {
+        Ok(!bytes.is_empty() && append_to_file(log_dir, &self.destination.segment_path(self.stream, 0), bytes)? > 0)
+    }
+}
+
+/// Filters out API request logs. Talos logs four lines per API call, and in an outage most calls are defib's own.
+fn is_evidence(line: &io::Result<LogLine>) -> bool {
+    !line.as_ref().is_ok_and(|line| matches!(line.service.as_str(), "machined" | "apid") && line.level == "info")
+}
+
+/// Returns an archive's last modification time and disk usage.
+fn measure_archive(archive_dir: &Path) -> io::Result<(i64, u64)> {
+    let (mut last_ms, mut bytes) = (0, 0);
+    for (_, node) in super::list_logs(archive_dir)? {
+        for file in list_dir(node.as_ref())?.iter().filter_map(|file| file.metadata().ok()) {
+            (last_ms, bytes) = (last_ms.max(modified_ms(&file)), bytes + disk_usage(file.len()));
+        }
+    }
+    Ok((last_ms, bytes))
+}

@@ -1,0 +1,97 @@
+//! Loads the files for `metrics-listen`: the certificate that defib presents there, and the token that it expects.
+//!
+//! They are small and are read for each connection, so that defib picks up a new certificate or token.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use defib_base::sanitize::format_error_chain;
+use defib_base::secret::{self, SecretError, SecretKind};
+use defib_base::subsystem_health::{SubsystemHealthReporter, SubsystemKind};
+use defib_config::MetricsListenerConfig;
+use rustls::ServerConfig;
+use rustls::sign::SingleCertAndKey;
+use thiserror::Error;
+
+use crate::client::certificate::validity;
+use crate::client::tls::{PemSource, TlsCredentialError, load_certified_key};
+
+/// How often the files are checked without a connection.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The TLS configuration and bearer token of the metrics listener.
+#[derive(Clone, Debug)]
+pub struct MetricsAuth {
+    /// `None` for plain HTTP.
+    pub tls: Option<Arc<ServerConfig>>,
+    /// `None` if no token is required.
+    pub token: Option<String>,
+}
+
+/// Why no request is served: a file cannot be used.
+#[derive(Debug, Error)]
+pub enum MetricsAuthError {
+    /// The certificate or its key is unusable.
+    #[error(transparent)]
+    Tls(#[from] TlsCredentialError),
+    /// The token file is unreadable. Omits the path, because someone may have put the token itself there.
+    #[error("the file that `token-file` names cannot be read")]
+    Token(#[source] SecretError),
+}
+
+/// Reads the files.
+///
+/// # Errors
+/// [`MetricsAuthError`], for the first file that cannot be used.
+pub fn load_metrics_auth(listen: &MetricsListenerConfig) -> Result<MetricsAuth, MetricsAuthError> {
+    let tls = listen
+        .tls_files
+        .clone()
+        .map(|(certificate, key)| server_config(PemSource::File(certificate), PemSource::File(key)));
+    let token = listen
+        .token_file
+        .as_deref()
+        .map(|token| secret::read_secret(token, SecretKind::Token).map_err(MetricsAuthError::Token));
+    Ok(MetricsAuth { tls: tls.transpose()?, token: token.transpose()? })
+}
+
+/// Returns why Prometheus cannot scrape the metrics now: a file is unusable, or the certificate is outside its validity
+/// period.
+#[must_use]
+pub fn check_metrics_auth(listen: &MetricsListenerConfig) -> Option<MetricsAuthError> {
+    load_metrics_auth(listen).err().or_else(|| {
+        let (file, key) = listen.tls_files.clone()?;
+        let pair = load_certified_key(PemSource::File(file.clone()), PemSource::File(key)).ok()?;
+        match (validity(pair.cert.first()?)?, SystemTime::now()) {
+            ((not_before, _), now) if now < not_before => {
+                Some(TlsCredentialError::NotYetValid { file, not_before }.into())
+            }
+            ((_, not_after), now) => (not_after < now).then(|| TlsCredentialError::Expired { file, not_after }.into()),
+        }
+    })
+}
+
+/// Periodically reports the result of [`check_metrics_auth`] as subsystem health, until the future is dropped.
+pub async fn monitor_metrics_auth(listen: MetricsListenerConfig) {
+    let health = SubsystemHealthReporter::new(SubsystemKind::MetricsListen, &listen.address.to_string());
+    loop {
+        let files = listen.clone();
+        let Ok(error) = tokio::task::spawn_blocking(move || check_metrics_auth(&files)).await else { return };
+        let message = error.map(|error| format_error_chain(&error));
+        if let (true, Some(message)) = (health.report(message.clone()), message) {
+            tracing::warn!("metrics-listen does not work: {message}");
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Builds the server's TLS configuration. Clients need no certificate.
+fn server_config(certificate: PemSource, key: PemSource) -> Result<Arc<ServerConfig>, TlsCredentialError> {
+    let pair = load_certified_key(certificate, key)?;
+    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|_| TlsCredentialError::Provider)?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
+    Ok(Arc::new(config))
+}

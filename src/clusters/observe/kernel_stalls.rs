@@ -1,0 +1,161 @@
+//! Finds stalls in the kernel log.
+//!
+//! Parses the messages of the kernel's watchdogs: tasks blocked for two minutes on a disk or lock, CPUs that are stuck
+//! or unresponsive for 20 s (soft and hard lockups, RCU stalls), the clock source, and network cards. Also parses the
+//! message about a full conntrack table, and Talos's message about static pods that it cannot write. Returns the newest
+//! line of each kind. The engine decides how long a line stays relevant.
+
+use std::collections::BTreeMap;
+
+use defib_engine::observation::{KernelStall, StallKind};
+
+use super::log_time::{age_at, parse_kernel_line, parse_rfc3339_ms};
+use crate::client::sanitize_detail;
+
+/// The substrings that identify each kind of stall. A TSC that is unsynchronized between CPUs at boot is excluded,
+/// because the kernel then uses another clock source from the start.
+const STALL_PATTERNS: [(StallKind, &[&str]); 5] = [
+    (StallKind::Task, &[" blocked for more than "]),
+    (
+        StallKind::Cpu,
+        &["soft lockup - CPU#", "detected hard LOCKUP", "self-detected stall on CPU", " stalls on CPUs/tasks"],
+    ),
+    (StallKind::ClockSource, &["as unstable because the skew is too large", "unstable due to clocksource watchdog"]),
+    (
+        StallKind::NetworkCard,
+        &["Detected Hardware Unit Hang", "NETDEV WATCHDOG: ", "Reset adapter", "Detected Tx Unit Hang"],
+    ),
+    (StallKind::Conntrack, &["nf_conntrack: table full"]),
+];
+
+/// The controllers of Talos that write the control plane's static pods and their files.
+const STATIC_POD_CONTROLLERS: [&str; 3] = [
+    "k8s.RenderConfigsStaticPodController",
+    "k8s.RenderSecretsStaticPodController",
+    "k8s.ControlPlaneStaticPodController",
+];
+
+/// Returns whether the line reports a stall.
+pub(super) fn is_relevant(line: &str) -> bool {
+    STALL_PATTERNS.iter().flat_map(|(_, patterns)| *patterns).any(|pattern| line.contains(pattern))
+        || parse_static_pod_failure(line).is_some()
+}
+
+/// Parses the time and error of a static pod controller's failure. Talos writes to the kernel log as `user`.
+fn parse_static_pod_failure(line: &str) -> Option<(i64, &str)> {
+    let (head, fields) = line.split_once("]: [talos] controller failed ")?;
+    let (_, time) = head.split_once('[').filter(|_| STATIC_POD_CONTROLLERS.iter().any(|name| fields.contains(name)))?;
+    let error = fields.split_once("\"error\": \"").map_or(fields, |(_, error)| error);
+    Some((parse_rfc3339_ms(time)?, error.trim_end().trim_end_matches(['"', '}'])))
+}
+
+/// Collects the newest kernel log line for each kind of stall.
+#[derive(Clone, Debug, Default)]
+pub struct StallCollector(BTreeMap<StallKind, (String, i64)>);
+
+impl StallCollector {
+    pub fn push_line(&mut self, line: &str) {
+        if let Some((at_ms, error)) = parse_static_pod_failure(line) {
+            self.0.insert(StallKind::StaticPods, (sanitize_detail(error), at_ms));
+        }
+        let Some((at_ms, message)) = parse_kernel_line(line) else { return };
+        let matched =
+            STALL_PATTERNS.iter().find(|(_, patterns)| patterns.iter().any(|pattern| message.contains(pattern)));
+        if let Some((kind, _)) = matched {
+            self.0.insert(*kind, (sanitize_detail(message), at_ms));
+        }
+    }
+
+    /// Removes the lines before `before_ms` (Unix milliseconds).
+    pub(super) fn expire(&mut self, before_ms: i64) {
+        self.0.retain(|_, (_, at_ms)| *at_ms >= before_ms);
+    }
+
+    /// Returns the stalls, with ages relative to `now_unix_ms`.
+    #[must_use]
+    pub fn finish(self, now_unix_ms: i64) -> Vec<KernelStall> {
+        let stall = |(kind, (line, at_ms))| KernelStall { kind, line, age: age_at(at_ms, now_unix_ms) };
+        self.0.into_iter().map(stall).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 2024-05-13T15:14:11Z.
+    const NOW: i64 = 1_715_613_251_000;
+
+    fn parse_messages(messages: &[&str]) -> Vec<(StallKind, u64)> {
+        let mut stalls = StallCollector::default();
+        for (message, second) in messages.iter().zip(10..) {
+            stalls.push_line(&format!("kern:     err: [2024-05-13T15:13:{second}.99476118Z]: {message}\n"));
+        }
+        stalls.finish(NOW).into_iter().map(|stall| (stall.kind, stall.age.as_secs())).collect()
+    }
+
+    #[test]
+    fn parses_all_watchdogs_and_kernel_versions() {
+        for (message, kind) in [
+            ("INFO: task etcd:2735 blocked for more than 122 seconds.", StallKind::Task),
+            ("INFO: task jbd2/sda1-8:412 blocked for more than 120 seconds.", StallKind::Task),
+            ("watchdog: BUG: soft lockup - CPU#1 stuck for 22s! [etcd:2735]", StallKind::Cpu),
+            ("NMI watchdog: BUG: soft lockup - CPU#0 stuck for 23s! [kworker/0:1:17]", StallKind::Cpu),
+            ("watchdog: Watchdog detected hard LOCKUP on cpu 3", StallKind::Cpu),
+            ("rcu: INFO: rcu_preempt self-detected stall on CPU", StallKind::Cpu),
+            ("rcu: INFO: rcu_sched detected stalls on CPUs/tasks:", StallKind::Cpu),
+            (
+                "clocksource: timekeeping watchdog on CPU1: Marking clocksource 'tsc' as unstable because the skew is too large:",
+                StallKind::ClockSource,
+            ),
+            ("tsc: Marking TSC unstable due to clocksource watchdog", StallKind::ClockSource),
+            ("e1000e 0000:00:1f.6 eno1: Detected Hardware Unit Hang:", StallKind::NetworkCard),
+            ("e1000e 0000:00:1f.6 eno1: Reset adapter unexpectedly", StallKind::NetworkCard),
+            ("NETDEV WATCHDOG: enp2s0 (r8169): transmit queue 0 timed out", StallKind::NetworkCard),
+            (
+                "virtio_net virtio2 eth0: NETDEV WATCHDOG: CPU: 1: transmit queue 0 timed out 5120 ms",
+                StallKind::NetworkCard,
+            ),
+            ("nf_conntrack: nf_conntrack: table full, dropping packet", StallKind::Conntrack),
+        ] {
+            assert_eq!(parse_messages(&[message]), [(kind, 60)], "{message}");
+        }
+    }
+
+    #[test]
+    fn reports_only_static_pod_controller_failures() {
+        let parse = |message: &str, controller: &str| {
+            let fields = format!(
+                r#"{{"component": "controller-runtime", "controller": "k8s.{controller}", "error": "no file"}}"#
+            );
+            let line = format!("user: warning: [2024-05-13T15:13:11Z]: [talos] {message} {fields}\n");
+            let mut stalls = StallCollector::default();
+            stalls.push_line(&line);
+            (is_relevant(&line), stalls.finish(NOW).pop().map(|stall| (stall.kind, stall.line)))
+        };
+        let writer = "RenderSecretsStaticPodController";
+        assert_eq!(parse("controller failed", writer), (true, Some((StallKind::StaticPods, "no file".to_owned()))));
+        assert_eq!(parse("controller failed", "KubeletStaticPodController"), (false, None));
+        assert_eq!(parse("restarting controller in 289ms", writer), (false, None));
+    }
+
+    #[test]
+    fn reports_only_the_newest_stall_of_each_kind() {
+        let task = "INFO: task etcd:2735 blocked for more than 122 seconds.";
+        assert_eq!(
+            parse_messages(&[task, "tsc: Marking TSC unstable due to clocksource watchdog", task]),
+            [(StallKind::Task, 58), (StallKind::ClockSource, 59)]
+        );
+        let other_messages = [
+            "clocksource: Switched to clocksource kvm-clock",
+            "tsc: Marking TSC unstable due to TSCs unsynchronized",
+            "Call Trace:",
+            "",
+        ];
+        assert!(parse_messages(&other_messages).is_empty());
+        let mut stalls = StallCollector::default();
+        stalls.push_line(&format!("user: warning: [2024-05-13T15:13:11Z]: {task}"));
+        stalls.push_line(task);
+        assert!(stalls.finish(NOW).is_empty(), "only the kernel's own word counts");
+    }
+}

@@ -1,0 +1,408 @@
+//! Caches Talos responses: while a node's watches report no change, scheduled probes reuse its last response.
+//!
+//! Every API call writes four lines to Talos's logs and evicts the lines from before an outage. A cached response is
+//! therefore used while all of these hold:
+//!
+//! - Every watch for that probe kind was open before the request, and has reported nothing since.
+//! - The watches' connection recently served another request. A watch on a dead connection proves nothing.
+//! - The response is younger than [`ProbeKind::watch_validity`].
+//! - For services and containers: the node has no control plane fault.
+//!
+//! A cached response keeps the time of its request, so it never counts as fresh before an action. Without watches,
+//! every scheduled probe sends a request.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use defib_base::clock::Clock;
+use defib_engine::observation::{
+    APISERVER, CONTROLLER_MANAGER, Observation, PodContainer, ProbeData, ProbeKind, ProbeOutcome, ProbePath,
+    ProbeTarget, SCHEDULER,
+};
+use defib_engine::time::MonotonicTime;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::{config_apply, disk_errors, dmesg, kernel_stalls};
+use crate::client::disconnect::DisconnectNotifier;
+use crate::client::talos::TalosClient;
+use crate::client::talos::watch::{WatchEvent, WatchSource};
+
+/// Each watch, and the probe kinds whose cached responses it invalidates.
+const WATCHES: [(WatchSource, &[ProbeKind]); 8] = [
+    (WatchSource::Services, &[ProbeKind::TalosServices, ProbeKind::TalosContainers]),
+    (WatchSource::RuntimeLog, &[ProbeKind::TalosContainers]),
+    (WatchSource::StaticPods, &[ProbeKind::TalosContainers]),
+    (WatchSource::KernelLog, &[ProbeKind::TalosDmesg]),
+    (WatchSource::Stage, &[ProbeKind::TalosStage]),
+    (WatchSource::HostName, &[ProbeKind::TalosIdentity]),
+    (WatchSource::Addresses, &[ProbeKind::TalosIdentity]),
+    (WatchSource::EtcdMember, &[ProbeKind::TalosIdentity]),
+];
+
+/// What containerd logs when a container starts or exits.
+const CONTAINER_EVENT_PATTERNS: [&str; 4] = ["StartContainer", "StopPodSandbox", "shim disconnected", "exit event"];
+/// The services without which a control plane does not work.
+const ESSENTIAL_SERVICES: [&str; 4] = ["containerd", "cri", "etcd", "kubelet"];
+
+/// A log may report a change shortly before the API shows it, so a response within this time is not reused.
+const CHANGE_VISIBILITY_DELAY: Duration = Duration::from_secs(1);
+/// How long a node counts as faulty after a probe saw a fault.
+const FAULT_WINDOW: Duration = Duration::from_secs(10);
+/// Minimum and maximum time between two starts of a watch. The delay doubles while watches end early.
+const RESTART_DELAY_RANGE: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(15 * 60));
+
+/// The watches of one node, and the responses that they keep valid.
+#[derive(Debug)]
+pub(super) struct TalosWatchCache {
+    target: ProbeTarget,
+    client: Arc<TalosClient>,
+    clock: Clock,
+    /// Receives the probes whose results may have changed.
+    changes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
+    state: Mutex<WatchCacheState>,
+}
+
+#[derive(Debug, Default)]
+struct WatchCacheState {
+    watches: BTreeMap<WatchSource, ActiveWatch>,
+    /// The newest response of each watched kind, with its request time.
+    responses: BTreeMap<ProbeKind, (MonotonicTime, ProbeData)>,
+    /// When the cached connection last returned a response.
+    last_response_at: MonotonicTime,
+    faulty_until: MonotonicTime,
+}
+
+#[derive(Debug)]
+struct ActiveWatch {
+    connection: DisconnectNotifier,
+    task: JoinHandle<()>,
+    /// Time of the last change, or `None` until the stream has started.
+    quiet_since: Arc<Mutex<Option<MonotonicTime>>>,
+    started_at: MonotonicTime,
+    /// The watch is not restarted sooner than this after `started_at`.
+    restart_delay: Duration,
+}
+
+impl TalosWatchCache {
+    /// Starts no watches until [`TalosWatchCache::ensure_watches`] is called.
+    pub(super) fn new(
+        target: ProbeTarget,
+        client: Arc<TalosClient>,
+        clock: Clock,
+        changes: mpsc::Sender<(ProbeTarget, ProbeKind)>,
+    ) -> TalosWatchCache {
+        TalosWatchCache { target, client, clock, changes, state: Mutex::default() }
+    }
+
+    /// Returns the cached response of this kind, if it is still valid.
+    pub(super) fn cached_observation(&self, kind: ProbeKind) -> Option<Observation> {
+        let at = self.clock.tick();
+        let (sent, facts) = locked(&self.state).valid_response(kind, at)?.clone();
+        Some(Observation {
+            target: self.target.clone(),
+            path: ProbePath::Watch,
+            kind,
+            sent_at: sent,
+            finished_at: at,
+            outcome: ProbeOutcome::Healthy(facts),
+        })
+    }
+
+    /// Records any observation of the node, including those of its API server and etcd.
+    pub(super) fn record(&self, observation: &Observation) {
+        let cache_cleared = locked(&self.state).record(observation);
+        if cache_cleared {
+            ProbeKind::ALL.into_iter().filter(|kind| kind.watch_validity().is_some()).for_each(self.invalidator());
+        }
+    }
+
+    /// Starts the missing watches. A node that is booting or shutting down gets none, because Talos waits for open
+    /// streams before it stops its API.
+    pub(super) fn ensure_watches(&self) {
+        let (mut state, now) = (locked(&self.state), self.clock.tick());
+        let stage = state.responses.get(&ProbeKind::TalosStage);
+        let is_running = matches!(stage, Some((_, ProbeData::TalosStage(stage))) if stage == "running");
+        for (source, kinds) in WATCHES {
+            let restart_delay = match state.watches.get(&source) {
+                Some(watch) if is_running && watch.is_open() => None,
+                Some(watch) => {
+                    watch.task.abort();
+                    watch.next_restart_delay(now)
+                }
+                None => Some(RESTART_DELAY_RANGE.0),
+            };
+            if let Some(watch) = restart_delay
+                .filter(|_| is_running)
+                .and_then(|restart_delay| self.start_watch(source, kinds, restart_delay))
+            {
+                state.watches.insert(source, watch);
+            }
+        }
+    }
+
+    fn start_watch(
+        &self,
+        source: WatchSource,
+        kinds: &'static [ProbeKind],
+        restart_delay: Duration,
+    ) -> Option<ActiveWatch> {
+        let quiet_since = Arc::new(Mutex::new(None));
+        let (since, clock, invalidate) = (Arc::clone(&quiet_since), self.clock, self.invalidator());
+        let (connection, stream) = self.client.watch(source, move |event| {
+            if is_relevant_event(source, event) {
+                *locked(&since) = Some(clock.tick());
+                kinds.iter().copied().for_each(&invalidate);
+            }
+        })?;
+        let (target, invalidate) = (self.target.clone(), self.invalidator());
+        let task = tokio::spawn(async move {
+            let result = stream.await;
+            tracing::debug!(node = %target, ?source, ended = ?result, "a watch ended; defib asks in every round instead");
+            kinds.iter().copied().for_each(invalidate);
+        });
+        Some(ActiveWatch { connection, task, quiet_since, started_at: self.clock.tick(), restart_delay })
+    }
+
+    /// Returns a closure that triggers a probe of a kind. If the queue is full, the next scheduled probe sees the
+    /// change.
+    fn invalidator(&self) -> impl Fn(ProbeKind) + Send + use<> {
+        let (target, changes) = (self.target.clone(), self.changes.clone());
+        move |kind| drop(changes.try_send((target.clone(), kind)))
+    }
+}
+
+impl WatchCacheState {
+    fn valid_response(&self, kind: ProbeKind, now: MonotonicTime) -> Option<&(MonotonicTime, ProbeData)> {
+        let response @ (sent, _) = self.responses.get(&kind)?;
+        let heartbeat = ProbeKind::TalosMachine;
+        let unresponsive = now.since(self.last_response_at) > heartbeat.interval() + heartbeat.deadline();
+        let faulty = now < self.faulty_until && matches!(kind, ProbeKind::TalosServices | ProbeKind::TalosContainers);
+        let is_quiet = |source: &WatchSource| {
+            let watch = self.watches.get(source).filter(|watch| watch.is_open());
+            watch
+                .and_then(|watch| *locked(&watch.quiet_since))
+                .is_some_and(|since| since + CHANGE_VISIBILITY_DELAY <= *sent)
+        };
+        let unchanged = WATCHES.iter().filter(|(_, kinds)| kinds.contains(&kind)).all(|(source, _)| is_quiet(source));
+        (unchanged && !unresponsive && !faulty && now.since(*sent) < kind.watch_validity()?).then_some(response)
+    }
+
+    /// Records an observation. Returns `true` if Talos stopped responding and the cache was cleared.
+    fn record(&mut self, observation: &Observation) -> bool {
+        let Observation { kind, sent_at: sent, finished_at: at, outcome, .. } = observation;
+        if shows_fault(*kind, outcome) {
+            self.faulty_until = *at + FAULT_WINDOW;
+        }
+        match (kind, outcome) {
+            (ProbeKind::TalosMachine, ProbeOutcome::Healthy(_)) => self.last_response_at = *at,
+            (
+                ProbeKind::TalosMachine | ProbeKind::TalosServices,
+                ProbeOutcome::Unhealthy(_) | ProbeOutcome::Unknown(_),
+            ) => {
+                return !std::mem::take(&mut self.responses).is_empty();
+            }
+            (_, ProbeOutcome::Healthy(facts)) if kind.watch_validity().is_some() => {
+                self.responses.insert(*kind, (*sent, facts.clone()));
+            }
+            _ => drop(self.responses.remove(kind)),
+        }
+        false
+    }
+}
+
+impl ActiveWatch {
+    fn is_open(&self) -> bool {
+        !self.connection.is_closed() && !self.task.is_finished()
+    }
+
+    /// Returns the restart delay for the watch that replaces this one, or `None` if it is too early to restart.
+    fn next_restart_delay(&self, now: MonotonicTime) -> Option<Duration> {
+        match now.since(self.started_at) {
+            ago if ago < self.restart_delay => None,
+            ago if ago < self.restart_delay * 2 => Some(RESTART_DELAY_RANGE.1.min(self.restart_delay * 2)),
+            _ => Some(RESTART_DELAY_RANGE.0),
+        }
+    }
+}
+
+impl Drop for ActiveWatch {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+    value.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns whether a watch event may change a probe's result.
+fn is_relevant_event(source: WatchSource, event: WatchEvent<'_>) -> bool {
+    match (source, event) {
+        (_, WatchEvent::Change) => true,
+        (WatchSource::KernelLog, WatchEvent::Line(line)) if config_apply::parse_apply_time(line).is_some() => true,
+        (WatchSource::KernelLog, WatchEvent::Line(line)) => {
+            dmesg::is_relevant(line) || disk_errors::is_relevant(line) || kernel_stalls::is_relevant(line)
+        }
+        (_, WatchEvent::Line(line)) => CONTAINER_EVENT_PATTERNS.iter().any(|pattern| line.contains(pattern)),
+    }
+}
+
+/// Returns whether the outcome shows a control plane fault. No watch reports the progress of a service that is not
+/// running.
+fn shows_fault(kind: ProbeKind, outcome: &ProbeOutcome) -> bool {
+    match outcome {
+        ProbeOutcome::Healthy(ProbeData::Apiserver(server)) => !server.ready,
+        ProbeOutcome::Healthy(ProbeData::TalosServices(services)) => ESSENTIAL_SERVICES
+            .iter()
+            .filter_map(|id| services.service(id))
+            .any(|service| !service.is_running() || service.healthy == Some(false)),
+        ProbeOutcome::Healthy(ProbeData::TalosContainers(containers)) => {
+            [APISERVER, CONTROLLER_MANAGER, SCHEDULER].iter().any(|name| {
+                let matching = || containers.iter().filter(|container: &&PodContainer| container.name == *name);
+                matching().next().is_some() && !matching().any(|container| container.running)
+            })
+        }
+        ProbeOutcome::Unhealthy(_) => matches!(kind, ProbeKind::Apiserver | ProbeKind::EtcdStatus),
+        ProbeOutcome::Healthy(_) | ProbeOutcome::Unknown(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::observation::ProbeFailure;
+    use defib_engine::observation::ProbeKind::{
+        Apiserver, TalosContainers, TalosDmesg, TalosIdentity, TalosMachine, TalosServices, TalosStage,
+    };
+
+    use super::*;
+    use crate::client::disconnect::OnDisconnect;
+
+    const WATCHED_KINDS: [ProbeKind; 5] = [TalosServices, TalosContainers, TalosDmesg, TalosStage, TalosIdentity];
+
+    fn open_watch(restart_delay: Duration) -> ActiveWatch {
+        let (connection, task) = (OnDisconnect::default().notifier(), tokio::spawn(std::future::pending()));
+        ActiveWatch {
+            connection,
+            task,
+            quiet_since: Arc::new(Mutex::new(Some(MonotonicTime(0)))),
+            started_at: MonotonicTime(0),
+            restart_delay,
+        }
+    }
+
+    impl WatchCacheState {
+        /// All watches are open from time 0, and all probes succeeded at 5 s.
+        fn all_cached() -> WatchCacheState {
+            let watches = WATCHES.iter().map(|(source, _)| (*source, open_watch(RESTART_DELAY_RANGE.0))).collect();
+            let mut state = WatchCacheState { watches, ..WatchCacheState::default() };
+            WATCHED_KINDS.into_iter().chain([TalosMachine]).for_each(|kind| state.succeed_at(5, kind));
+            state
+        }
+
+        fn succeed_at(&mut self, second: u64, kind: ProbeKind) {
+            self.record_at(second, kind, ProbeOutcome::Healthy(kind.empty_facts()));
+        }
+
+        fn record_at(&mut self, second: u64, kind: ProbeKind, outcome: ProbeOutcome) -> bool {
+            let (target, at) = (ProbeTarget::Node("prod".to_owned(), "cp1".to_owned()), MonotonicTime(second * 1_000));
+            self.record(&Observation { target, path: ProbePath::Talos, kind, sent_at: at, finished_at: at, outcome })
+        }
+
+        fn uncached_at(&self, second: u64) -> Vec<ProbeKind> {
+            WATCHED_KINDS
+                .into_iter()
+                .filter(|kind| self.valid_response(*kind, MonotonicTime(second * 1_000)).is_none())
+                .collect()
+        }
+    }
+
+    #[test]
+    fn every_cacheable_kind_has_a_watch() {
+        for kind in ProbeKind::ALL {
+            assert_eq!(
+                kind.watch_validity().is_some(),
+                WATCHES.iter().any(|(_, kinds)| kinds.contains(&kind)),
+                "{kind:?}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn cached_response_keeps_request_time_until_it_expires() {
+        let mut state = WatchCacheState::all_cached();
+        state.succeed_at(60, TalosMachine);
+        assert_eq!(state.valid_response(TalosStage, MonotonicTime(64_000)).unwrap().0, MonotonicTime(5_000));
+        assert_eq!(state.uncached_at(64), []);
+        assert_eq!(state.uncached_at(65), [TalosServices, TalosContainers]);
+    }
+
+    #[tokio::test]
+    async fn change_invalidates_cache_until_it_is_visible() {
+        let mut state = WatchCacheState::all_cached();
+        *locked(&state.watches[&WatchSource::RuntimeLog].quiet_since) = Some(MonotonicTime(7_000));
+        state.succeed_at(7, TalosContainers);
+        assert_eq!(state.uncached_at(12), [TalosContainers]);
+        state.succeed_at(12, TalosContainers);
+        assert_eq!(state.uncached_at(17), []);
+    }
+
+    #[tokio::test]
+    async fn stale_closed_or_unstarted_watch_disables_cache() {
+        let mut state = WatchCacheState::all_cached();
+        assert_eq!((state.uncached_at(18), state.uncached_at(19)), (vec![], WATCHED_KINDS.to_vec()));
+        state.watches[&WatchSource::Addresses].connection.suppress();
+        *locked(&state.watches[&WatchSource::Stage].quiet_since) = None;
+        assert_eq!(state.uncached_at(6), [TalosStage, TalosIdentity]);
+        assert!(state.record_at(7, TalosMachine, ProbeOutcome::Unhealthy(ProbeFailure::Refused)));
+        assert_eq!(state.uncached_at(7), WATCHED_KINDS);
+    }
+
+    #[tokio::test]
+    async fn fault_disables_cache_for_services_and_containers() {
+        let dead = PodContainer { name: SCHEDULER.to_owned(), ..PodContainer::default() };
+        let dead = ProbeOutcome::Healthy(ProbeData::TalosContainers(vec![dead]));
+        for (kind, outcome) in [(Apiserver, ProbeOutcome::Unhealthy(ProbeFailure::Refused)), (TalosContainers, dead)] {
+            let mut state = WatchCacheState::all_cached();
+            state.record_at(6, kind, outcome);
+            assert_eq!(state.uncached_at(11), [TalosServices, TalosContainers]);
+            assert_eq!(state.uncached_at(16), []);
+        }
+    }
+
+    #[tokio::test]
+    async fn watch_restarts_back_off_exponentially() {
+        let next = |delay_s, second: u64| {
+            open_watch(Duration::from_secs(delay_s))
+                .next_restart_delay(MonotonicTime(second * 1_000))
+                .map(|restart_delay| restart_delay.as_secs())
+        };
+        assert_eq!(
+            [next(15, 14), next(15, 15), next(900, 905), next(900, 3_600)],
+            [None, Some(30), Some(900), Some(15)]
+        );
+    }
+
+    #[test]
+    fn only_relevant_log_lines_invalidate_cache() {
+        let kernel = |message| {
+            is_relevant_event(
+                WatchSource::KernelLog,
+                WatchEvent::Line(&format!("kern: err: [2026-02-17T10:00:02Z]: {message}")),
+            )
+        };
+        assert!(kernel("Out of memory: Killed process 2735 (kube-apiserver) total-vm:1kB"));
+        assert!(kernel("[talos] victim processes: {\"processes\": [2735]}"));
+        assert!(kernel("XFS (sda6): log I/O error -5") && kernel("watchdog: BUG: soft lockup - CPU#1 stuck for 22s!"));
+        assert!(!kernel("cni0: port 2(veth1) entered forwarding state"));
+        assert!(is_relevant_event(
+            WatchSource::RuntimeLog,
+            WatchEvent::Line(r#"{"level":"info","msg":"shim disconnected"}"#)
+        ));
+        assert!(!is_relevant_event(
+            WatchSource::RuntimeLog,
+            WatchEvent::Line(r#"{"level":"info","msg":"PullImage \"x\""}"#)
+        ));
+    }
+}
