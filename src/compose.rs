@@ -10,7 +10,7 @@ use defib_engine::playbook::Playbook;
 use defib_engine::proof::PlaybookProof;
 use defib_engine::settings::ClusterSettings;
 
-use crate::api::Watched;
+use crate::api::WatchedCluster;
 use crate::config::{self, AllowedPlaybook, ClusterConfig, Config};
 use crate::playbook;
 use crate::yaml::{YamlErrors, YamlReader};
@@ -195,8 +195,8 @@ pub fn corrections(config: &Config, playbooks: &[Playbook]) -> Vec<String> {
 
 /// The description of a configured cluster, without its playbooks. `beside`: there are several clusters.
 #[must_use]
-pub(crate) fn watched(cluster: &ClusterConfig, beside: bool) -> Watched {
-    Watched {
+pub(crate) fn watched(cluster: &ClusterConfig, beside: bool) -> WatchedCluster {
+    WatchedCluster {
         name: cluster.name.clone(),
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         addresses: cluster.nodes.iter().map(|node| node.address.to_string()).collect(),
@@ -207,8 +207,8 @@ pub(crate) fn watched(cluster: &ClusterConfig, beside: bool) -> Watched {
             .collect(),
         vip: cluster.vip.as_ref().map(ToString::to_string),
         talos: cluster.satisfies(ProbeRequirement::Talos),
-        armed: Vec::new(),
-        beside,
+        allowed_playbooks: Vec::new(),
+        has_other_clusters: beside,
         owner: cluster.owner.clone(),
         runbook: cluster.runbook.clone(),
     }

@@ -51,13 +51,13 @@ use crate::clock::Clock;
 use crate::compose;
 use crate::config::Config;
 use crate::driver::Driver;
-use crate::hub::Hub;
+use crate::hub::StatusHub;
 use crate::journal::body::{StartBody, TextBody};
 use crate::journal::{JournalError, NewRecord, RecordBody, WriteBatch};
 use crate::logs::LogDirectory;
 use crate::metrics;
 use crate::sanitize::format_error_chain;
-use crate::web::{self, Listening};
+use crate::web::{self, WebListener};
 pub use binding::as_the_daemon_sees;
 use kept::Kept;
 use ports::{Live, story};
@@ -155,13 +155,13 @@ pub async fn run(
     let clock = Clock::start();
     let ends = signalled()?;
     let mut kept = Kept::open(&config, clock)?;
-    let recorder = metrics::install()?;
+    let recorder = metrics::install_recorder()?;
     // This comes first: after a crash, clients that reconnect use the same route as before.
     let routes = &kept.binding.saved(clock.now()).routes;
     let lifelines = ApiFallbacks::start(&config.clusters, routes).map_err(DaemonError::Lifelines)?;
     let listener =
         web::bind(config.listen).await.map_err(|source| DaemonError::Listen { address: config.listen, source })?;
-    let mut listening = Listening::new(listener, recorder, &config.host_names).map_err(DaemonError::Token)?;
+    let mut listening = WebListener::new(listener, recorder, &config.host_names).map_err(DaemonError::Token)?;
     listening.metrics_listen.clone_from(&config.metrics_listen);
     round(config, playbooks, print, kept, (lifelines, Some(listening)), ends).await
 }
@@ -194,7 +194,7 @@ async fn round(
     playbooks: Vec<Playbook>,
     print: impl FnMut(&NewRecord) + Send + 'static,
     kept: Kept,
-    (lifelines, listening): (ApiFallbacks, Option<Listening>),
+    (lifelines, listening): (ApiFallbacks, Option<WebListener>),
     mut ends: Ends,
 ) -> Result<Left, DaemonError> {
     let Kept { clock, journal, mut binding, watched, heirs, interrupted, unended, damaged, lived_until_ms } = kept;
@@ -237,7 +237,7 @@ async fn round(
         story: story(print)?,
         started,
     };
-    let outside = |hub: &Arc<Hub>| {
+    let outside = |hub: &Arc<StatusHub>| {
         let snapshots = (lasts && without_journal.is_none()).then(|| Arc::clone(hub));
         Real::start(&config, lifelines, events, clock, snapshots)
     };
@@ -256,7 +256,7 @@ async fn round(
     let mut running = Running::start(loaded, (saved, begins), without_journal, telling)?;
     let _logs = receives.then(|| logs::start(running.current(), &hub)).transpose()?;
     let (fresh, mut loads) = mpsc::channel(1);
-    if let Some(asked) = lasts.then(|| hub.reloads()).flatten() {
+    if let Some(asked) = lasts.then(|| hub.take_reload_receiver()).flatten() {
         tokio::spawn(reload::read(asked, running.current(), fresh));
     }
     let terminal = Terminal::ours();
@@ -295,7 +295,7 @@ async fn round(
             pending.push_back(event);
         }
         for event in &mut pending {
-            metrics::taken(event);
+            metrics::record_event(event);
             driver.identify(event, || running.settings(), clock.now());
         }
     };
@@ -318,12 +318,12 @@ fn turn<O: Outside>(
 ) -> Option<MonotonicTime> {
     let wake = driver.turn(events, now);
     let Live { hub, systemd, .. } = &mut driver.ports;
-    hub.turned();
-    systemd.turned(now.mono, || hub.knows(), || hub.verdict());
+    hub.record_iteration();
+    systemd.turned(now.mono, || hub.all_states_known(), || hub.worst_state_line());
     driver.ports.states(now);
     driver.ports.layers(now);
     driver.ports.count_days(now);
-    metrics::heartbeat(now.wall.0);
+    metrics::record_heartbeat(now.wall.0);
     wake
 }
 

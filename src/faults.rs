@@ -133,17 +133,17 @@ pub(crate) fn of_receiver(config: &Config, to: &ReceiverConfig) -> Vec<Fault> {
     };
     let line = |named: &Path, used| secret::read_secret(named, used).map_err(unusable);
     let said = |error: Option<SendError>| error.map_or(Ok(()), |error| Err(error.to_string()));
-    let address = |named: &Path| said(notify::address_fault(to, &line(named, SecretKind::Text)?));
-    let topic = |named: &Path| said(notify::topic_fault(&line(named, SecretKind::Text)?));
+    let address = |named: &Path| said(notify::validate_url(to, &line(named, SecretKind::Text)?));
+    let topic = |named: &Path| said(notify::validate_ack_topic(&line(named, SecretKind::Text)?));
     let authority = |named: &Path| {
         file::read_limited(named, 0).map_err(|error| unusable(error.into()))?;
-        said(notify::authority_fault(named))
+        said(notify::validate_ca_file(named))
     };
     let program = to.command.first().map(PathBuf::from);
     let files: [(Option<&PathBuf>, &Check<'_>); 6] = [
         (to.url_file.as_ref(), &address),
         (to.seen_url_file.as_ref(), &topic),
-        (program.as_ref(), &|named| said(notify::program_fault(named))),
+        (program.as_ref(), &|named| said(notify::validate_program(named))),
         (to.token_file.as_ref(), &|named| line(named, SecretKind::Token).map(drop)),
         (to.secret_file.as_ref(), &|named| {
             file::read_first_line(named).map(drop).map_err(|error| unusable(error.into()))
@@ -160,7 +160,7 @@ pub(crate) fn receiver_warnings(config: &Config, to: &ReceiverConfig) -> Vec<Fau
         Err(error) => Err(format!("defib signs with the whole first line of `secret-file`, but {error}")),
     };
     let proxy = |named: &Path| {
-        let error = file::read_first_line(named).ok().and_then(|address| notify::proxy_fault(&address));
+        let error = file::read_first_line(named).ok().and_then(|address| notify::validate_proxy(&address));
         error.map_or(Ok(()), |error| Err(error.to_string()))
     };
     let files: [(Option<&PathBuf>, &Check<'_>); 2] =

@@ -22,4 +22,4 @@ pub use defib_clusters::{
 pub use defib_config as config;
 pub use defib_config::playbook;
 pub use defib_journal as journal;
-pub use defib_show::{api, hub, metrics, notify, past, report, web};
+pub use defib_show::{api, history, hub, metrics, notify, report, web};

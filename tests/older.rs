@@ -73,7 +73,7 @@ fn a_journal_keeps_its_reservations_pauses_and_runs() {
             let rows = reader.query_records(1_000, &defib::journal::RecordFilter::default()).unwrap().rows;
             // States are shown on screens, and have no line.
             let rows: Vec<_> = rows.iter().filter(|row| !matches!(row.body, RecordBody::State(_))).collect();
-            (rows.len(), rows.iter().filter(|row| line::of(&row.body).is_some()).count())
+            (rows.len(), rows.iter().filter(|row| line::from_body(&row.body).is_some()).count())
         };
         let (rows, lines) = told(&JournalReader::open(&folder).unwrap());
         assert!(rows > 20 && lines >= rows - 10, "{}: {lines} of {rows} rows can be told", left.commit);

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use super::{Exit, Output, again, check, out_json, real, runtime, show};
-use crate::api::{Advice, Check, Level, Open, ship_logs};
+use crate::api::{AdviceJson, CheckReport, HealthLevel, OpenFindingJson, add_log_shipping_advice};
 use crate::config::{Config, NodeConfig};
 use crate::logs::LogDirectory;
-use crate::report::{COLUMNS, titled, typed, wrap};
+use crate::report::{COLUMNS, finding_title, with_invocation, wrap};
 use defib_engine::diagnosis;
 use defib_engine::observation::ProbeRequirement;
 use defib_engine::playbook::Playbook;
@@ -35,7 +35,7 @@ pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) 
         Err(exit) => return exit,
     };
     reports.iter_mut().for_each(|report| add_the_patch(report, &config));
-    let unknown = reports.iter().any(|report| report.state.headline.state == Level::Unknown);
+    let unknown = reports.iter().any(|report| report.state.headline.state == HealthLevel::Unknown);
     let exit = if unknown { Exit::CannotTell } else { Exit::Well };
     if typed.output == Output::Json {
         return out_json(&reports).max(exit);
@@ -60,7 +60,7 @@ pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) 
 }
 
 /// Adds the patch for the nodes that send no logs.
-fn add_the_patch(report: &mut Check, config: &Config) {
+fn add_the_patch(report: &mut CheckReport, config: &Config) {
     let cluster =
         config.clusters.iter().find(|one| one.name == report.state.cluster && one.satisfies(ProbeRequirement::Logs));
     let Some((cluster, logs)) = cluster.zip(config.logs) else { return };
@@ -70,7 +70,7 @@ fn add_the_patch(report: &mut Check, config: &Config) {
         |node: &NodeConfig| !matches!(folder.node_log(&cluster.name, &node.name).last_received_ms(), Ok(None));
     let every_address = cluster.nodes.first().filter(|_| logs.listen.ip().is_unspecified());
     let own = every_address.and_then(|node| own_address(node.address)).unwrap_or(logs.listen.ip());
-    ship_logs(&mut report.advice, &cluster.nodes, has_lines, SocketAddr::new(own, logs.listen.port()));
+    add_log_shipping_advice(&mut report.advice, &cluster.nodes, has_lines, SocketAddr::new(own, logs.listen.port()));
 }
 
 /// This host's address on the way to a node. No packet is sent.
@@ -81,10 +81,10 @@ fn own_address(node: IpAddr) -> Option<IpAddr> {
     Some(socket.local_addr().ok()?.ip())
 }
 
-fn lines(report: &Check, defib: &str) -> Vec<String> {
+fn lines(report: &CheckReport, defib: &str) -> Vec<String> {
     // Of a host that defib cannot ask, it has no advice.
-    let blinds = |one: &&Open| diagnosis::limits_visibility(&one.key.finding);
-    let blind: Vec<&Open> = report.state.findings.iter().filter(blinds).collect();
+    let blinds = |one: &&OpenFindingJson| diagnosis::limits_visibility(&one.key.finding);
+    let blind: Vec<&OpenFindingJson> = report.state.findings.iter().filter(blinds).collect();
     let many = match report.advice.len() {
         0 if !blind.is_empty() => "nothing to improve, as far as defib can see".to_owned(),
         0 => "nothing to improve".to_owned(),
@@ -93,14 +93,16 @@ fn lines(report: &Check, defib: &str) -> Vec<String> {
     };
     let state = report.state.headline.state;
     let mut lines = vec![format!("{}: {many}", report.state.cluster)];
-    if state.urgency() > Level::Risk.urgency() {
+    if state.urgency() > HealthLevel::Risk.urgency() {
         let state = state.title().to_lowercase();
         lines.push(format!("  The cluster is not well at the moment ({state}). First run: {defib} check"));
     }
     for one in blind {
-        let text = format!("  ! {} [{}]: {}", titled(&one.key.finding, &[]), one.key.finding, one.text);
+        let text = format!("  ! {} [{}]: {}", finding_title(&one.key.finding, &[]), one.key.finding, one.text);
         lines.extend(wrap(&text, 4, COLUMNS));
-        lines.extend(one.next.iter().flat_map(|step| wrap(&format!("    → {}", typed(step, defib)), 6, COLUMNS)));
+        lines.extend(
+            one.next_steps.iter().flat_map(|step| wrap(&format!("    → {}", with_invocation(step, defib)), 6, COLUMNS)),
+        );
     }
     for (number, advice) in report.advice.iter().enumerate() {
         lines.push(String::new());
@@ -109,7 +111,7 @@ fn lines(report: &Check, defib: &str) -> Vec<String> {
     lines
 }
 
-fn one(number: usize, advice: &Advice, defib: &str) -> Vec<String> {
+fn one(number: usize, advice: &AdviceJson, defib: &str) -> Vec<String> {
     let mut title = advice.title.chars();
     let title: String = title.next().into_iter().flat_map(char::to_uppercase).chain(title).collect();
     // A node's name keeps its small letter.
@@ -121,13 +123,13 @@ fn one(number: usize, advice: &Advice, defib: &str) -> Vec<String> {
     let indented = |text: &str, mark: &str| wrap(&format!("   {mark}{text}"), 3 + mark.chars().count(), COLUMNS);
     let mut lines = wrap(&format!("{number}. {title}  [{}]", advice.finding), 3, COLUMNS);
     lines.extend(advice.evidence.iter().filter(|text| !text.is_empty()).flat_map(|text| indented(text, "")));
-    lines.extend(advice.next.iter().flat_map(|step| indented(&typed(step, defib), "→ ")));
+    lines.extend(advice.next_steps.iter().flat_map(|step| indented(&with_invocation(step, defib), "→ ")));
     // In one line, so that it can be copied.
     lines.extend(advice.command.iter().map(|command| format!("     {command}")));
     for step in &advice.afterwards {
         lines.extend(indented(step.text, "→ "));
         lines.push(format!("     {}", step.command));
     }
-    lines.extend(advice.written_as.iter().flat_map(|one| indented(&format!("{}: {}", one.tool, one.text), "  ")));
+    lines.extend(advice.iac_snippets.iter().flat_map(|one| indented(&format!("{}: {}", one.tool, one.text), "  ")));
     lines
 }

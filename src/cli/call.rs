@@ -17,7 +17,7 @@ use thiserror::Error;
 use tokio::net::UnixStream;
 
 use super::{Exit, error_line};
-use crate::api::{self, Answer, CommandRequest, OTHERWISE, ROOT, Said};
+use crate::api::{self, API_PATH_PREFIX, CONFIG_MISMATCH_HINT, CommandOutcome, CommandRequest, CommandResponse};
 use crate::config::Config;
 use crate::journal;
 use crate::user;
@@ -83,7 +83,7 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn new(journal: &Path) -> Caller {
-        Caller { journal: journal.to_owned(), socket: api::socket(journal), silent: false }
+        Caller { journal: journal.to_owned(), socket: api::socket_path(journal), silent: false }
     }
 
     /// The same for a screen, which says by itself that the daemon is late.
@@ -102,16 +102,16 @@ impl Caller {
     }
 
     /// Sends a command, and waits until it is done or refused.
-    pub(super) async fn command(&self, name: &str, asked: &CommandRequest) -> Result<Answer, CallError> {
+    pub(super) async fn command(&self, name: &str, asked: &CommandRequest) -> Result<CommandResponse, CallError> {
         let body = serde_json::to_vec(asked).map_err(|error| self.failed(error.to_string()))?;
         self.call(Method::POST, name, Bytes::from(body)).await
     }
 
     /// Requests a preview of the plans. A refusal is an error, because it has no plans.
-    pub(super) async fn preview(&self, asked: &CommandRequest) -> Result<Answer, CallError> {
+    pub(super) async fn preview(&self, asked: &CommandRequest) -> Result<CommandResponse, CallError> {
         let answer = self.command("recover", asked).await?;
-        match answer.answer {
-            Said::Refused | Said::Unknown => Err(CallError::Refused(answer.text)),
+        match answer.outcome {
+            CommandOutcome::Refused | CommandOutcome::Unknown => Err(CallError::Refused(answer.text)),
             _ => Ok(answer),
         }
     }
@@ -160,7 +160,7 @@ impl Caller {
         tokio::spawn(connection);
         let request = Request::builder()
             .method(method)
-            .uri(format!("{ROOT}{path}"))
+            .uri(format!("{API_PATH_PREFIX}{path}"))
             .header(hyper::header::HOST, "defib")
             .body(Full::new(body))
             .map_err(|error| failed(&error))?;
@@ -171,7 +171,7 @@ impl Caller {
         if !missing {
             return Ok(body);
         }
-        let answer: Answer = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
+        let answer: CommandResponse = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
         Err(CallError::Refused(answer.text))
     }
 
@@ -210,7 +210,9 @@ fn own_id() -> Option<u32> {
 pub(super) fn unwatched<'a>(config: &Config, watched: impl Iterator<Item = &'a str> + Clone) -> Vec<String> {
     let names = config.clusters.iter().map(|cluster| cluster.name.as_str());
     let missing = names.filter(|name| !watched.clone().any(|one| one == *name));
-    missing.map(|name| format!("? {name}: the process that answers does not watch it: {OTHERWISE}")).collect()
+    missing
+        .map(|name| format!("? {name}: the process that answers does not watch it: {CONFIG_MISMATCH_HINT}"))
+        .collect()
 }
 
 /// Reports why a command did not reach the daemon that it needs.
@@ -274,7 +276,7 @@ mod tests {
 
         let _held = Journal::open_simulated(folder.path(), UnixMs(0)).unwrap();
         let listens = async {
-            let listener = UnixListener::bind(api::socket(folder.path())).unwrap();
+            let listener = UnixListener::bind(api::socket_path(folder.path())).unwrap();
             let (mut stream, _) = listener.accept().await.unwrap();
             assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
             stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\n7").await.unwrap();

@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::call::Caller;
 use super::credentials::rights;
 use super::{Exit, Output, again, error_line, is_model, known, out_json, real, runtime, show, status};
-use crate::api::{self, Check, Level, State, Watched};
+use crate::api::{self, CheckReport, ClusterStateJson, HealthLevel, WatchedCluster};
 use crate::awake_time;
 use crate::clients::FleetClients;
 use crate::clock::Clock;
@@ -29,7 +29,7 @@ use crate::compose;
 use crate::config::Config;
 use crate::driver::{Driver, Ports};
 use crate::observe::ClusterObserver;
-use crate::report::picture;
+use crate::report::status_screen;
 
 /// The timeout for the daemon's answer.
 const DAEMON_WITHIN: Duration = Duration::from_secs(2);
@@ -78,9 +78,9 @@ impl Typed {
     }
 
     /// The exit code for one cluster.
-    fn exit(&self, report: &Check) -> Exit {
+    fn exit(&self, report: &CheckReport) -> Exit {
         match report.state.headline.state {
-            Level::Risk | Level::Degraded if self.wait == Some(Wanted::Usable) => Exit::Well,
+            HealthLevel::Risk | HealthLevel::Degraded if self.wait == Some(Wanted::Usable) => Exit::Well,
             level => Exit::at(level, self.strict),
         }
     }
@@ -115,19 +115,20 @@ pub(super) fn main(typed: &Typed, mut config: Config, playbooks: Vec<Playbook>) 
     let defib = again(&config);
     for (number, report) in reports.iter().enumerate() {
         (number > 0).then(|| show(""));
-        picture::check(report, &defib, watched).iter().for_each(|line| show(line));
+        status_screen::render_check(report, &defib, watched).iter().for_each(|line| show(line));
     }
     worst
 }
 
 /// Looks until the clusters are as `--wait` says, or its time is over. Returns the last look.
-async fn wait(typed: &Typed, config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Vec<Check> {
+async fn wait(typed: &Typed, config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Vec<CheckReport> {
     let (mut looker, began) = (Looker::new(config, beside, playbooks), Instant::now());
     let (limit, mut told) = (typed.timeout.unwrap_or(WAITS), None);
     loop {
         let reports = looker.look().await;
         let worst = reports.iter().filter(|one| typed.exit(one) != Exit::Well).max_by_key(|one| typed.exit(one));
-        let Some(State { cluster, headline, root, .. }) = worst.filter(|_| typed.wait.is_some()).map(|one| &one.state)
+        let Some(ClusterStateJson { cluster, headline, root, .. }) =
+            worst.filter(|_| typed.wait.is_some()).map(|one| &one.state)
         else {
             return reports;
         };
@@ -152,8 +153,8 @@ async fn broken(config: &Config) -> BTreeMap<ClusterId, String> {
     if crate::journal::writer_pid(&config.journal_dir).is_none() {
         return BTreeMap::new();
     }
-    let answer = timeout(DAEMON_WITHIN, Caller::new(&config.journal_dir).get::<Vec<State>>("status")).await;
-    let broken = |state: State| {
+    let answer = timeout(DAEMON_WITHIN, Caller::new(&config.journal_dir).get::<Vec<ClusterStateJson>>("status")).await;
+    let broken = |state: ClusterStateJson| {
         let finding = state.findings.into_iter().find(|one| one.key.finding == diagnosis::SAFETY_NET_BROKEN)?;
         Some((state.cluster, finding.text))
     };
@@ -189,7 +190,7 @@ pub(super) fn only(named: Option<&str>, config: &mut Config) -> Result<bool, Exi
 const AT_ONCE: usize = 256;
 
 /// Sends every probe once, up to [`AT_ONCE`] at a time, and judges the answers. `beside`: there are several clusters.
-pub(super) async fn look(config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Vec<Check> {
+pub(super) async fn look(config: &Config, beside: bool, playbooks: Vec<Playbook>) -> Vec<CheckReport> {
     Looker::new(config, beside, playbooks).look().await
 }
 
@@ -218,7 +219,7 @@ impl Looker<'_> {
         Looker { config, beside, clock, settings, clients, observer, warned: false, _pulse: pulse }
     }
 
-    async fn look(&mut self) -> Vec<Check> {
+    async fn look(&mut self) -> Vec<CheckReport> {
         let warns = !std::mem::replace(&mut self.warned, true);
         let Looker { config, beside, clock, settings, clients, observer, .. } = &*self;
         let (mut probes, mut seen) = (JoinSet::new(), Vec::<Observation>::new());
@@ -254,10 +255,10 @@ impl Looker<'_> {
             let mine: Vec<_> =
                 seen.iter().filter(|one| one.target.cluster().is_none_or(|id| *id == cluster.name)).collect();
             let status = driver.status(&cluster.name)?;
-            let missing = api::missing(|needs| cluster.satisfies(needs));
+            let missing = api::missing_credentials(|needs| cluster.satisfies(needs));
             let armed = settings.clusters.get(&cluster.name)?.allowed_playbooks.iter().cloned().collect();
-            let watched = Watched { armed, ..compose::watched(cluster, *beside) };
-            Some(api::check(watched.about(config.mode), status, &mine, missing))
+            let watched = WatchedCluster { allowed_playbooks: armed, ..compose::watched(cluster, *beside) };
+            Some(api::build_check_report(watched.text_context(config.mode), status, &mine, missing))
         };
         config.clusters.iter().filter_map(report).collect()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::call::{Caller, unreached};
 use super::{Exit, Output, complain, error_line, known, out, out_json, runtime};
-use crate::api::{Answer, CommandRequest, MODEL, Said, VERSION};
+use crate::api::{API_VERSION, CommandOutcome, CommandRequest, CommandResponse, SIMULATION_NOTICE};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::journal::{Journal, JournalError};
@@ -155,18 +155,30 @@ pub(super) fn ack(typed: Ack, config: &Config) -> Exit {
 /// This runs here and not in a daemon, because a daemon cannot use a journal that was lost. A running daemon notices
 /// the acknowledgement by itself.
 fn ack_journal(output: Output, config: &Config) -> Exit {
-    let said = |answer: Said, text: String| {
-        show(&Answer { version: VERSION, model: false, answer, text, run: None, plans: Vec::new() }, output)
+    let said = |answer: CommandOutcome, text: String| {
+        show(
+            &CommandResponse {
+                version: API_VERSION,
+                simulated: false,
+                outcome: answer,
+                text,
+                run: None,
+                plans: Vec::new(),
+            },
+            output,
+        )
     };
     let by = std::fs::metadata("/proc/self").map_or_else(|_| "unknown".to_owned(), |own| user::user_at_host(own.uid()));
     match Journal::acknowledge_loss(&config.journal_dir, Clock::start().now().wall, &by) {
         Ok(Some(loss)) => {
             let next = "a daemon that runs takes it up within some seconds";
-            said(Said::Done, format!("acknowledged: the journal {loss}; {next}"))
+            said(CommandOutcome::Done, format!("acknowledged: the journal {loss}; {next}"))
         }
-        Ok(None) => said(Said::Nothing, "the journal has lost nothing".to_owned()),
+        Ok(None) => said(CommandOutcome::NothingToDo, "the journal has lost nothing".to_owned()),
         // The process that has locked the journal found nothing missing.
-        Err(error @ JournalError::Locked { .. }) => said(Said::Nothing, format!("nothing to acknowledge: {error}")),
+        Err(error @ JournalError::Locked { .. }) => {
+            said(CommandOutcome::NothingToDo, format!("nothing to acknowledge: {error}"))
+        }
         Err(error) => {
             complain(&error);
             Exit::Misuse
@@ -193,14 +205,16 @@ fn tell(name: &str, asked: &CommandRequest, output: Output, config: &Config) -> 
     }
 }
 
-fn show(answer: &Answer, output: Output) -> Exit {
-    let exit = match answer.answer {
-        Said::Done | Said::Nothing | Said::Started | Said::Preview => Exit::Well,
-        Said::Refused | Said::Held | Said::Changed => Exit::Held,
-        Said::Unknown => Exit::CannotTell,
+fn show(answer: &CommandResponse, output: Output) -> Exit {
+    let exit = match answer.outcome {
+        CommandOutcome::Done | CommandOutcome::NothingToDo | CommandOutcome::Started | CommandOutcome::Preview => {
+            Exit::Well
+        }
+        CommandOutcome::Refused | CommandOutcome::Blocked | CommandOutcome::PlanChanged => Exit::Held,
+        CommandOutcome::Unknown => Exit::CannotTell,
     };
-    if answer.model && output == Output::Text {
-        out(MODEL);
+    if answer.simulated && output == Output::Text {
+        out(SIMULATION_NOTICE);
     }
     match (output, exit) {
         (Output::Json, _) => return out_json(answer).max(exit),

@@ -9,13 +9,13 @@ use serde::Serialize;
 
 use super::incident::{Found, Which};
 use super::{Exit, Output, again, error_line, out, out_json, quoted, sentence};
-use crate::api::{MODEL, VERSION};
+use crate::api::{API_VERSION, SIMULATION_NOTICE};
 use crate::config::Config;
 use crate::execute::{EVIDENCE_DIR, evidence_file_stem};
 use crate::file;
+use crate::history::JournalHistory;
 use crate::journal::recording;
 use crate::logs::{LogDirectory, NodeLog};
-use crate::past::Past;
 use crate::wall_clock;
 
 /// The greatest number of bytes that are printed of one file. Logs are already limited when they are read.
@@ -75,11 +75,11 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
     let (id, cluster, defib) = (&found.id, &found.cluster, again(config));
     if typed.output == Output::Json {
         return out_json(&serde_json::json!({
-            "version": VERSION, "model": found.model, "cluster": cluster, "incident": id, "kept": kept,
+            "version": API_VERSION, "model": found.model, "cluster": cluster, "incident": id, "kept": kept,
         }));
     }
     if found.model {
-        out(MODEL);
+        out(SIMULATION_NOTICE);
     }
     if kept.is_empty() {
         sentence(&format!("No file was kept of {id} in {cluster}, or somebody deleted it. The journal has the rest:"));
@@ -151,14 +151,14 @@ fn kept(found: &Found, journal: &Path) -> Vec<Kept> {
         let bytes = file.metadata().ok()?.len();
         Some(Kept { what, node: node.map(str::to_owned), at_ms, file: file.to_owned(), bytes, received: None })
     };
-    let past = Past::of(&found.rows);
+    let past = JournalHistory::from_rows(&found.rows);
     let runs = past.cluster(&found.cluster).runs.iter();
-    for run in runs.filter(|run| run.decided.1.incident.as_ref() == Some(&found.id)) {
+    for run in runs.filter(|run| run.decision.1.incident.as_ref() == Some(&found.id)) {
         for (row, step) in &run.steps {
             let name = evidence_file_stem(&step.step);
             for file in files.iter().filter(|file| file.file_stem().is_some_and(|stem| *stem == *name)) {
                 let what = if file.extension().is_some_and(|end| end == "txt") { What::Logs } else { What::Snapshot };
-                kept.extend(about(what, Some(&run.decided.1.node), row.at_ms, file));
+                kept.extend(about(what, Some(&run.decision.1.node), row.at_ms, file));
             }
         }
     }

@@ -16,7 +16,7 @@
 
 use std::process::ExitCode;
 
-use crate::api::Level;
+use crate::api::HealthLevel;
 
 /// How a command ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,19 +50,19 @@ impl From<Exit> for ExitCode {
 
 impl Exit {
     /// The exit code for a cluster's level; `strict`: a cluster at risk is not healthy.
-    pub(super) fn at(level: Level, strict: bool) -> Exit {
+    pub(super) fn at(level: HealthLevel, strict: bool) -> Exit {
         match level {
-            Level::Risk if strict => Exit::Degraded,
-            Level::Well | Level::Risk => Exit::Well,
-            Level::Degraded => Exit::Degraded,
-            Level::Outage => Exit::Unhealthy,
-            Level::Unknown => Exit::CannotTell,
+            HealthLevel::Risk if strict => Exit::Degraded,
+            HealthLevel::Healthy | HealthLevel::Risk => Exit::Well,
+            HealthLevel::Degraded => Exit::Degraded,
+            HealthLevel::Outage => Exit::Unhealthy,
+            HealthLevel::Unknown => Exit::CannotTell,
         }
     }
 
     /// The exit code for all `watched` clusters. If `others` are missing, or none is watched, the result is never
     /// healthy. A known outage is more important than a missing cluster.
-    pub(super) fn of(watched: impl Iterator<Item = Level>, others: bool, strict: bool) -> Exit {
+    pub(super) fn of(watched: impl Iterator<Item = HealthLevel>, others: bool, strict: bool) -> Exit {
         let watched = watched.map(|level| Exit::at(level, strict));
         watched.chain(others.then_some(Exit::CannotTell)).max().unwrap_or(Exit::CannotTell)
     }
@@ -74,13 +74,16 @@ mod tests {
 
     #[test]
     fn who_is_not_watched_is_not_well_and_hides_no_outage() {
-        let of = |levels: &[Level], others| Exit::of(levels.iter().copied(), others, false);
-        assert_eq!(of(&[Level::Well], false), Exit::Well);
-        assert_eq!(of(&[Level::Well], true), Exit::CannotTell);
-        assert_eq!(of(&[Level::Well, Level::Outage], true), Exit::Unhealthy);
-        assert_eq!(of(&[Level::Unknown, Level::Outage], false), Exit::Unhealthy);
-        assert_eq!(of(&[Level::Risk, Level::Degraded], false), Exit::Degraded);
+        let of = |levels: &[HealthLevel], others| Exit::of(levels.iter().copied(), others, false);
+        assert_eq!(of(&[HealthLevel::Healthy], false), Exit::Well);
+        assert_eq!(of(&[HealthLevel::Healthy], true), Exit::CannotTell);
+        assert_eq!(of(&[HealthLevel::Healthy, HealthLevel::Outage], true), Exit::Unhealthy);
+        assert_eq!(of(&[HealthLevel::Unknown, HealthLevel::Outage], false), Exit::Unhealthy);
+        assert_eq!(of(&[HealthLevel::Risk, HealthLevel::Degraded], false), Exit::Degraded);
         assert_eq!(of(&[], false), Exit::CannotTell);
-        assert_eq!((Exit::at(Level::Risk, true), Exit::at(Level::Risk, false)), (Exit::Degraded, Exit::Well));
+        assert_eq!(
+            (Exit::at(HealthLevel::Risk, true), Exit::at(HealthLevel::Risk, false)),
+            (Exit::Degraded, Exit::Well)
+        );
     }
 }

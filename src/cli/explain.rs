@@ -8,11 +8,11 @@ use defib_engine::playbook::Playbook;
 use super::call::{CallError, Caller, unreached, unwatched};
 use super::recover::plan::{self, Wanted};
 use super::{Exit, Output, again, check, error_line, known, known_node, out_json, real, runtime, wrapped};
-use crate::api::{CommandRequest, Level, Offer, Plan, State};
+use crate::api::{ClusterStateJson, CommandRequest, HealthLevel, OfferedPlanJson, PlaybookPlanJson};
 use crate::config::Config;
 use crate::journal;
-use crate::report::blocked::{by_cause, whole};
-use crate::report::picture;
+use crate::report::blocked::{lines_by_blocker, lines_by_playbook};
+use crate::report::status_screen;
 use crate::yaml::suggest_or_list;
 
 #[derive(Debug, clap::Args)]
@@ -50,12 +50,12 @@ const ARMED_NAMED: usize = 4;
 #[derive(serde::Serialize)]
 struct Explained {
     #[serde(flatten)]
-    state: State,
+    state: ClusterStateJson,
     /// What defib would do if an operator asked for it.
-    plans: Vec<Offer>,
+    plans: Vec<OfferedPlanJson>,
     /// The other plans. They are shown with `--all`.
     #[serde(skip)]
-    rest: Vec<Offer>,
+    rest: Vec<OfferedPlanJson>,
 }
 
 pub(super) fn main(typed: &Typed, config: Config, playbooks: Vec<Playbook>) -> Exit {
@@ -128,7 +128,7 @@ fn without_daemon(typed: &Typed, config: &Config) -> Option<String> {
 
 async fn ask(typed: &Typed, caller: &Caller) -> Result<Vec<Explained>, CallError> {
     let path = typed.cluster.as_ref().map_or_else(|| "status".to_owned(), |name| format!("status?cluster={name}"));
-    let states: Vec<State> = caller.get(&path).await?;
+    let states: Vec<ClusterStateJson> = caller.get(&path).await?;
     let mut explained = Vec::new();
     for state in states {
         let asked = CommandRequest {
@@ -149,10 +149,10 @@ async fn ask(typed: &Typed, caller: &Caller) -> Result<Vec<Explained>, CallError
 fn lines(one: &Explained, typed: &Typed, defib: &str) -> Vec<String> {
     let state = &one.state;
     let mut notices = plan::notices(state);
-    if state.mode != "observe" && state.pauses.is_empty() && state.headline.state != Level::Well {
+    if state.mode != "observe" && state.pauses.is_empty() && state.headline.state != HealthLevel::Healthy {
         notices.push("  first   `defib pause --reason WHY`, if you restart a node yourself".to_owned());
     }
-    let mut lines = picture::explained(state, &notices, defib);
+    let mut lines = status_screen::render_explain(state, &notices, defib);
     lines.push(String::new());
     lines.extend(decided(state, typed));
     // One playbook or one node is shown with every check.
@@ -168,17 +168,17 @@ fn lines(one: &Explained, typed: &Typed, defib: &str) -> Vec<String> {
 }
 
 /// What defib does by itself, what it would do, and what blocks the rest.
-fn decided(state: &State, typed: &Typed) -> Vec<String> {
-    let armed = match state.armed.len() {
+fn decided(state: &ClusterStateJson, typed: &Typed) -> Vec<String> {
+    let armed = match state.allowed_playbooks.len() {
         0 => "nothing".to_owned(),
-        1..=ARMED_NAMED => state.armed.join(", "),
+        1..=ARMED_NAMED => state.allowed_playbooks.join(", "),
         many => format!("{many} playbooks"),
     };
     let mut lines = vec![format!("PLAYBOOKS in mode {}; allowed: {armed}", state.mode)];
     if let Some(why) = &state.without_journal {
         lines.push(format!("  nothing, ever: {why}"));
     }
-    if let Some(why) = &state.only_observed {
+    if let Some(why) = &state.observe_only_reason {
         lines.push(format!("  nothing, until that is mended: {why}"));
     }
     let asked = |playbook: &str, node: &str| {
@@ -187,25 +187,29 @@ fn decided(state: &State, typed: &Typed) -> Vec<String> {
     };
     let run = state.run.as_ref().filter(|run| asked(&run.playbook, &run.node));
     lines.extend(run.map(|run| format!("  {} {}: {}", run.playbook, run.node, run.phase)));
-    let wanted = |plan: &&Plan| {
+    let wanted = |plan: &&PlaybookPlanJson| {
         let runs = run.is_some_and(|run| run.playbook == plan.playbook && run.node == plan.node);
-        !runs && asked(&plan.playbook, &plan.node) && (typed.all || typed.playbook.is_some() || !plan.aside)
+        !runs && asked(&plan.playbook, &plan.node) && (typed.all || typed.playbook.is_some() || !plan.inapplicable)
     };
-    let plans: Vec<&Plan> = state.decisions.iter().filter(wanted).collect();
+    let plans: Vec<&PlaybookPlanJson> = state.decisions.iter().filter(wanted).collect();
     if plans.is_empty() && run.is_none() {
         lines.push("  nothing: no open finding calls for a playbook that is allowed".to_owned());
     }
-    for plan in plans.iter().filter(|plan| plan.would) {
-        let lacks: Vec<&str> = plan.holds.iter().map(|hold| hold.text.as_str()).collect();
+    for plan in plans.iter().filter(|plan| plan.would_run) {
+        let lacks: Vec<&str> = plan.blockers.iter().map(|hold| hold.text.as_str()).collect();
         let lacks = if lacks.is_empty() { "starts now".to_owned() } else { format!("ready, but {}", lacks.join("; ")) };
         lines.push(format!("  {} {}: {lacks}", plan.playbook, plan.node));
         lines.extend(plan.unproven.then(|| plan::UNPROVEN.to_owned()));
     }
-    let held = plans.iter().filter(|plan| !plan.would);
-    let held = held.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.holds.as_slice()));
+    let held = plans.iter().filter(|plan| !plan.would_run);
+    let held = held.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
     // Playbooks that were asked for are shown with everything that blocks them.
     let one = typed.all || typed.playbook.is_some() || typed.node.is_some();
-    let held = if one { whole(held) } else { by_cause(held).iter().map(|text| format!("  {text}")).collect() };
+    let held = if one {
+        lines_by_playbook(held)
+    } else {
+        lines_by_blocker(held).iter().map(|text| format!("  {text}")).collect()
+    };
     if !held.is_empty() {
         lines.push("BLOCKED, and by what".to_owned());
     }

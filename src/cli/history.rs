@@ -80,7 +80,7 @@ fn list(typed: &Typed, cluster: Option<&str>, reader: &JournalReader, config: &C
         return Ok(out_json(&json(&records.rows, &intents, reader.is_model())));
     }
     if reader.is_model() {
-        out(crate::api::MODEL);
+        out(crate::api::SIMULATION_NOTICE);
     }
     print(&records.rows, config);
     let shown = records.rows.len() as u64;
@@ -119,7 +119,7 @@ fn print(rows: &[RecordRow], config: &Config) {
     let terminal = std::io::stdout().is_terminal();
     let mut day = String::new();
     for row in rows {
-        let Some(line) = line::of(&row.body) else { continue };
+        let Some(line) = line::from_body(&row.body) else { continue };
         let at = wall_clock::format_date_time(row.at_ms);
         let (date, time) = at.split_once('T').unwrap_or((&at, ""));
         if date != day {
@@ -155,15 +155,15 @@ fn one(seq: i64, output: Output, config: &Config) -> Exit {
         return out_json(&json(&page.rows, &[], model));
     }
     if model {
-        out(crate::api::MODEL);
+        out(crate::api::SIMULATION_NOTICE);
     }
-    let line = line::of(&row.body).map_or_else(|| row.kind.clone(), |line| line.to_string());
+    let line = line::from_body(&row.body).map_or_else(|| row.kind.clone(), |line| line.to_string());
     out(&format!("#{seq}  {}  {}\n{line}", wall_clock::format_date_time(row.at_ms), row.cluster));
     out_json(&row.json)
 }
 
 fn json(records: &[RecordRow], intents: &[Value], model: bool) -> Value {
-    serde_json::json!({ "version": crate::api::VERSION, "model": model, "records": records, "intents": intents })
+    serde_json::json!({ "version": crate::api::API_VERSION, "model": model, "records": records, "intents": intents })
 }
 
 fn intent_json(intent: &IntentRow) -> Value {

@@ -3,7 +3,7 @@
 use super::{Exit, error_line, recorded_cluster, unread};
 use crate::config::Config;
 use crate::journal::{JournalReader, RecordRow, UnreadableRows};
-use crate::report::incidents::{self, Around, Known, ROWS};
+use crate::report::incidents::{self, IncidentEntry, IncidentRecords, MAX_ROWS};
 
 /// The greatest number of incidents in a list.
 const LISTED: usize = 8;
@@ -41,18 +41,28 @@ impl Which {
         let cluster = self.cluster.as_deref().map(|name| recorded_cluster(name, config)).transpose()?;
         let reader = JournalReader::open(&config.journal_dir).map_err(|error| unread(&error))?;
         let nodes = |name: &str| config.clusters.iter().find(|one| one.name == name).map(|one| one.nodes.len());
-        let (all, damaged) = incidents::all(&reader, cluster.as_deref(), nodes).map_err(|error| unread(&error))?;
+        let (all, damaged) =
+            incidents::list_incidents(&reader, cluster.as_deref(), nodes).map_err(|error| unread(&error))?;
         let one = self.choose(&all, &damaged, config)?;
-        let Around { rows, damaged, cut } = incidents::around(&reader, one).map_err(|error| unread(&error))?;
+        let IncidentRecords { rows, damaged, truncated: cut } =
+            incidents::read_incident_records(&reader, one).map_err(|error| unread(&error))?;
         if cut {
-            error_line(&format!("defib: {} has more than {ROWS} rows in the journal; the oldest are left out", one.id));
+            error_line(&format!(
+                "defib: {} has more than {MAX_ROWS} rows in the journal; the oldest are left out",
+                one.id
+            ));
         }
-        let Known { cluster, stored_names, id, first_ms, .. } = one.clone();
+        let IncidentEntry { cluster, stored_names, id, first_ms, .. } = one.clone();
         Ok(Found { cluster, stored_names, id, opened_ms: first_ms, rows, damaged, model: reader.is_model() })
     }
 
     /// The incident that the arguments name. `all` has the newest first.
-    fn choose<'a>(&self, all: &'a [Known], damaged: &UnreadableRows, config: &Config) -> Result<&'a Known, Exit> {
+    fn choose<'a>(
+        &self,
+        all: &'a [IncidentEntry],
+        damaged: &UnreadableRows,
+        config: &Config,
+    ) -> Result<&'a IncidentEntry, Exit> {
         let journal = config.journal_dir.display();
         let lost = damaged.describe("record", "seq");
         let lost = lost.map_or_else(String::new, |rows| format!("; damaged rows may have told of one: {rows}"));
@@ -63,10 +73,11 @@ impl Which {
             return Err(Exit::CannotTell);
         };
         let several = all.iter().any(|one| one.cluster != newest.cluster);
-        let name = |one: &Known| if several { format!("{} of {}", one.id, one.cluster) } else { one.id.clone() };
-        let names = |of: &[Known]| of.iter().take(LISTED).map(name).collect::<Vec<_>>().join(", ");
+        let name =
+            |one: &IncidentEntry| if several { format!("{} of {}", one.id, one.cluster) } else { one.id.clone() };
+        let names = |of: &[IncidentEntry]| of.iter().take(LISTED).map(name).collect::<Vec<_>>().join(", ");
         let Some(wanted) = &self.incident else {
-            let others: Vec<Known> = all.iter().filter(|one| !std::ptr::eq(*one, newest)).cloned().collect();
+            let others: Vec<IncidentEntry> = all.iter().filter(|one| !std::ptr::eq(*one, newest)).cloned().collect();
             if !others.is_empty() {
                 let what = if newest.outage { "outage" } else { "incident" };
                 let (id, cluster, others) = (&newest.id, &newest.cluster, names(&others));
@@ -74,7 +85,7 @@ impl Which {
             }
             return Ok(newest);
         };
-        let such: Vec<&Known> = all.iter().filter(|one| one.id.eq_ignore_ascii_case(wanted)).collect();
+        let such: Vec<&IncidentEntry> = all.iter().filter(|one| one.id.eq_ignore_ascii_case(wanted)).collect();
         match such.as_slice() {
             &[one] => Ok(one),
             [] => {

@@ -10,7 +10,7 @@ use defib_engine::time::{HumanDuration, UnixMs};
 use serde::Serialize;
 
 use super::{Exit, Output, again, duration, error_line, known, out, out_json, said};
-use crate::api::VERSION;
+use crate::api::API_VERSION;
 use crate::clock::Clock;
 use crate::config::{ClusterConfig, Config};
 use crate::logs::{LogDirectory, LogLine, LogStream, NodeLog};
@@ -169,7 +169,7 @@ fn unknown(folder: &LogDirectory, only: Option<IpAddr>) -> io::Result<Vec<Sender
 
 fn list(senders: &[Sender], output: Output, now: UnixMs) -> Exit {
     if output == Output::Json {
-        return out_json(&serde_json::json!({ "version": VERSION, "senders": senders }));
+        return out_json(&serde_json::json!({ "version": API_VERSION, "senders": senders }));
     }
     let rows = senders.iter().map(|sender| {
         let last = sender.last_ms.map_or_else(|| "none".to_owned(), |last_ms| moment(last_ms, now));

@@ -7,7 +7,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::faults;
 use crate::journal::{NoticeBody, NoticeEvent};
-use crate::notify::{Doubt, SendError, seen, tell};
+use crate::notify::{ResponseError, SendError, acknowledge, send_notification};
 use crate::sanitize::escape_invisible;
 
 #[derive(Debug, clap::Args)]
@@ -57,8 +57,8 @@ async fn test(config: &Config) -> Exit {
         for warning in faults::receiver_warnings(config, to) {
             error_line(&warning.to_string());
         }
-        let sent = tell(to, &notice, now).await;
-        if let Some(doubt) = sent.as_ref().ok().and_then(|said| Doubt::tolerated(to.kind, said)) {
+        let sent = send_notification(to, &notice, now).await;
+        if let Some(doubt) = sent.as_ref().ok().and_then(|said| ResponseError::tolerated(to.kind, said)) {
             error_line(&format!("defib: warning: {name}: {doubt}"));
         }
         match sent {
@@ -70,7 +70,7 @@ async fn test(config: &Config) -> Exit {
             }
         }
         if to.seen_url_file.is_some() {
-            match seen::try_topic(to).await {
+            match acknowledge::test_ack_topic(to).await {
                 Ok(()) => sentence(&format!("✓ {name}: defib can read the topic of `seen-url-file`")),
                 Err(error) => {
                     sentence(&format!("✗ {name}: defib cannot read the topic of `seen-url-file`: {}", why(&error)));
@@ -83,9 +83,9 @@ async fn test(config: &Config) -> Exit {
 }
 
 fn why(error: &SendError) -> String {
-    if error.said().is_empty() {
+    if error.response_body().is_empty() {
         error.to_string()
     } else {
-        format!("{error} (it says: {})", escape_invisible(error.said()))
+        format!("{error} (it says: {})", escape_invisible(error.response_body()))
     }
 }

@@ -19,11 +19,11 @@ use serde::Serialize;
 
 use super::call::{CallError, Caller, unreached};
 use super::{Exit, Output, again, complain, error_line, known_node, out_json, real, runtime, show, the_one, wrapped};
-use crate::api::{self, CommandRequest, LiftedBy, OTHERWISE, Offer, State};
+use crate::api::{self, CONFIG_MISMATCH_HINT, ClusterStateJson, CommandRequest, OfferedPlanJson, UnblockCategory};
 use crate::config::{ClusterConfig, Config, OperatingMode};
 use crate::daemon::{self, DaemonError};
 use crate::journal::{self, JournalError, NewRecord, RecordBody};
-use crate::report::picture;
+use crate::report::status_screen;
 use crate::yaml::suggest_or_list;
 use plan::Wanted;
 
@@ -31,8 +31,8 @@ use plan::Wanted;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Whether to wait for the end of a block. By default only blocks that need time are worth it. If the operator `asked`
 /// to wait, every block that ends without a person is.
-fn may_lift(by: LiftedBy, asked: bool) -> bool {
-    if asked { by != LiftedBy::Person } else { by == LiftedBy::Time }
+fn may_lift(by: UnblockCategory, asked: bool) -> bool {
+    if asked { by != UnblockCategory::Operator } else { by == UnblockCategory::Time }
 }
 
 /// Without a daemon: by then most findings have opened. Later ones are unknown until they open.
@@ -110,20 +110,20 @@ struct Ended {
     result: &'static str,
     text: String,
     /// The state of the cluster before the command, as in `status`.
-    state: api::Level,
+    state: api::HealthLevel,
     sentence: String,
     verdict: String,
-    root: Option<api::Named>,
+    root: Option<api::FindingKeyJson>,
     /// The plan that was chosen.
-    plan: Option<Offer>,
+    plan: Option<OfferedPlanJson>,
     /// Every plan that matches the arguments.
-    plans: Vec<Offer>,
+    plans: Vec<OfferedPlanJson>,
     /// The last run.
     run: Option<String>,
     /// Every run, the first one first.
     runs: Vec<String>,
     /// The cluster after the run, as in `status`; null: nothing ran, or the daemon no longer answers.
-    after: Option<api::Headline>,
+    after: Option<api::ClusterHeadline>,
 }
 
 /// A result with its exit code.
@@ -132,7 +132,7 @@ struct End {
     result: &'static str,
     text: String,
     /// The cluster after a run.
-    after: Option<Box<State>>,
+    after: Option<Box<ClusterStateJson>>,
 }
 
 impl End {
@@ -315,15 +315,15 @@ struct Talk<'a> {
 /// The diagnosis and the plans.
 #[derive(Clone)]
 struct Found {
-    state: State,
-    plans: Vec<Offer>,
+    state: ClusterStateJson,
+    plans: Vec<OfferedPlanJson>,
     /// Plans that no open finding calls for, and that the operator did not name.
-    rest: Vec<Offer>,
+    rest: Vec<OfferedPlanJson>,
 }
 
 impl Found {
     /// The same, with other plans.
-    fn with(self, (plans, rest): (Vec<Offer>, Vec<Offer>)) -> Found {
+    fn with(self, (plans, rest): (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>)) -> Found {
         Found { plans, rest, ..self }
     }
 }
@@ -349,10 +349,11 @@ impl<'a> Talk<'a> {
                     let elapsed = began.elapsed();
                     let judged = !self.alone || elapsed >= SETTLED_AFTER;
                     let asked = self.typed.wait.is_some();
-                    let lifts = |plan: &Offer| plan.holds.iter().all(|hold| may_lift(hold.lifted_by, asked));
-                    let ready = found.plans.iter().any(|plan| plan.would);
+                    let lifts =
+                        |plan: &OfferedPlanJson| plan.blockers.iter().all(|hold| may_lift(hold.unblocked_by, asked));
+                    let ready = found.plans.iter().any(|plan| plan.would_run);
                     let hopeful = found.plans.iter().any(lifts) && elapsed < wait;
-                    let blind = self.alone && found.state.is_blind() && elapsed < JUDGED_WITHIN;
+                    let blind = self.alone && found.state.is_inconclusive() && elapsed < JUDGED_WITHIN;
                     if judged && (ready || !hopeful && !blind) {
                         return Ok(found);
                     }
@@ -380,19 +381,19 @@ impl<'a> Talk<'a> {
         Ok(Found { state, plans, rest })
     }
 
-    async fn state(&self) -> Result<State, CallError> {
-        let states: Vec<State> = self.caller.get(&format!("status?cluster={}", self.cluster)).await?;
-        let absent = || CallError::Refused(format!("it does not watch {}: {OTHERWISE}", self.cluster));
+    async fn state(&self) -> Result<ClusterStateJson, CallError> {
+        let states: Vec<ClusterStateJson> = self.caller.get(&format!("status?cluster={}", self.cluster)).await?;
+        let absent = || CallError::Refused(format!("it does not watch {}: {CONFIG_MISMATCH_HINT}", self.cluster));
         states.into_iter().next().ok_or_else(absent)
     }
 
     /// The plans that match the arguments, and the rest. Without arguments, those that an open finding calls for match.
-    fn ours(&self, plans: Vec<Offer>) -> (Vec<Offer>, Vec<Offer>) {
+    fn ours(&self, plans: Vec<OfferedPlanJson>) -> (Vec<OfferedPlanJson>, Vec<OfferedPlanJson>) {
         let typed = self.typed;
         Wanted { playbook: typed.playbook.as_deref(), node: typed.node.as_deref(), all: typed.all }.split(plans)
     }
 
-    fn asked(&self, plan: Option<&Offer>, preview: bool) -> CommandRequest {
+    fn asked(&self, plan: Option<&OfferedPlanJson>, preview: bool) -> CommandRequest {
         CommandRequest {
             cluster: Some(self.cluster.to_owned()),
             playbook: plan.map(|plan| plan.playbook.clone()).or_else(|| self.typed.playbook.clone()),
@@ -406,7 +407,7 @@ impl<'a> Talk<'a> {
     }
 
     /// The state of the cluster and the plan. `again`: only the plan, which has changed.
-    fn show(&self, found: &Found, chosen: Option<&Offer>, again: bool) {
+    fn show(&self, found: &Found, chosen: Option<&OfferedPlanJson>, again: bool) {
         if self.typed.output != Output::Text {
             return;
         }
@@ -415,10 +416,12 @@ impl<'a> Talk<'a> {
         } else {
             let mut state = found.state.clone();
             // The plan follows, so no step asks for this command.
-            state.headline.next.retain(|step| !step.starts_with(api::RECOVER));
+            state.headline.next_steps.retain(|step| !step.starts_with(api::RECOVER_STEP_PREFIX));
             // What defib would do or waits for follows, too.
             let idle = self.alone || state.run.is_none() && state.harm.is_none();
-            picture::top(&state, &plan::notices(&state), self.defib, idle).iter().for_each(|line| show(line));
+            status_screen::render_header(&state, &plan::notices(&state), self.defib, idle)
+                .iter()
+                .for_each(|line| show(line));
         }
         let named = self.typed.playbook.is_some() || self.typed.node.is_some();
         let whole: Vec<_> = match chosen {
@@ -446,13 +449,13 @@ impl<'a> Talk<'a> {
     }
 
     /// The last sentence.
-    fn say(&self, end: End, found: &Found, plan: Option<Offer>, runs: Vec<String>) -> Exit {
+    fn say(&self, end: End, found: &Found, plan: Option<OfferedPlanJson>, runs: Vec<String>) -> Exit {
         if self.typed.output == Output::Json {
             let rest = found.rest.iter().filter(|_| self.typed.all);
             let ended = Ended {
-                version: api::VERSION,
+                version: api::API_VERSION,
                 cluster: self.cluster.to_owned(),
-                model: found.state.model,
+                model: found.state.simulated,
                 result: end.result,
                 text: end.text,
                 state: found.state.headline.state,
@@ -470,7 +473,9 @@ impl<'a> Talk<'a> {
         wrapped(std::iter::once(format!("{}: {}", self.cluster, end.text)));
         if let Some(after) = &end.after {
             show("");
-            picture::top(after, &plan::notices(after), self.defib, self.alone).iter().for_each(|line| show(line));
+            status_screen::render_header(after, &plan::notices(after), self.defib, self.alone)
+                .iter()
+                .for_each(|line| show(line));
         }
         end.exit
     }

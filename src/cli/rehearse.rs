@@ -22,8 +22,8 @@ use super::{Exit, Output, complain, error_line, log, out_json, quoted, runtime, 
 use crate::config::{self, ReceiverConfig};
 use crate::daemon::rehearsal::{self, Played, Rehearsal, Told};
 use crate::journal::RecordBody;
-use crate::report::timeline::{Sentence, Timeline};
-use crate::report::{COLUMNS, line, typed, wrap};
+use crate::report::timeline::{TimelineBuilder, TimelineEntry};
+use crate::report::{COLUMNS, line, with_invocation, wrap};
 use crate::yaml::did_you_mean;
 use crate::{compose, faults, playbook, private_files};
 use defib_model::bystander::Seen;
@@ -236,7 +236,7 @@ fn play(typed: &Typed, rehearsal: &Rehearsal, folder: &Folder) -> Exit {
     let mut printer = Printer {
         text: typed.output == Output::Text,
         defib: format!("defib --config {}", quoted(&folder.config())),
-        timeline: (!typed.all).then(|| Timeline::new(harmless, typed.holds)),
+        timeline: (!typed.all).then(|| TimelineBuilder::new(harmless, typed.holds)),
         lines: Vec::new(),
         proposed: None,
         verdict: None,
@@ -270,7 +270,7 @@ fn play(typed: &Typed, rehearsal: &Rehearsal, folder: &Folder) -> Exit {
     }
     if typed.output == Output::Json {
         let mut value = json!({
-            "version": crate::api::VERSION, "model": true, "story": rehearsal.story.name, "seed": rehearsal.seed,
+            "version": crate::api::API_VERSION, "model": true, "story": rehearsal.story.name, "seed": rehearsal.seed,
             "mode": rehearsal.settings.mode.to_string(), "lines": printer.lines, "verdict": verdict,
         });
         if let Some(fields) = value.as_object_mut().filter(|_| kept) {
@@ -293,7 +293,7 @@ struct Printer {
     /// How to call `defib` for this rehearsal.
     defib: String,
     /// None: every line is shown as it is in the journal.
-    timeline: Option<Timeline>,
+    timeline: Option<TimelineBuilder>,
     lines: Vec<serde_json::Value>,
     /// The run that waits for an approval, until its record comes.
     proposed: Option<String>,
@@ -312,14 +312,14 @@ impl Printer {
         }
         if let Some(timeline) = self.timeline.as_mut().filter(|_| self.text) {
             match told {
-                Told::Cue(cue) => timeline.cue(at, cue.breaks, &cue.text),
-                Told::Model(Seen::Service(node)) => timeline.service(at, node.as_deref()),
-                Told::Model(Seen::Quorum(leader)) => timeline.quorum(at, leader.as_deref()),
-                Told::Model(Seen::Waits(node, wait)) => timeline.back_off(at, node, *wait),
+                Told::Cue(cue) => timeline.on_cue(at, cue.breaks, &cue.text),
+                Told::Model(Seen::Service(node)) => timeline.on_vip_service(at, node.as_deref()),
+                Told::Model(Seen::Quorum(leader)) => timeline.on_quorum(at, leader.as_deref()),
+                Told::Model(Seen::Waits(node, wait)) => timeline.on_backoff(at, node, *wait),
                 Told::Record(record) => timeline.record(record),
                 Told::Deed(_) | Told::Listening(_) | Told::Proposed(_) | Told::Over(_) => {}
             }
-            let ready = timeline.ready(at);
+            let ready = timeline.drain_settled(at);
             return ready.iter().for_each(|one| sentence(one, &self.defib));
         }
         match told {
@@ -327,7 +327,7 @@ impl Printer {
             Told::Deed(text) => self.say(at, "model", text),
             Told::Model(seen) => self.say(at, "model", &seen.to_string()),
             Told::Record(record) => {
-                if let Some(line) = line::of(&record.body) {
+                if let Some(line) = line::from_body(&record.body) {
                     self.say(UnixMs(record.at_ms), "defib", &line.to_string());
                 }
             }
@@ -337,7 +337,7 @@ impl Printer {
 
     /// Asks for an approval at once, with a command that is never wrapped.
     fn ask(&mut self, at: UnixMs, run: &str, what: &str) {
-        self.timeline.iter_mut().flat_map(Timeline::rest).for_each(|one| sentence(&one, &self.defib));
+        self.timeline.iter_mut().flat_map(TimelineBuilder::drain_all).for_each(|one| sentence(&one, &self.defib));
         let line =
             format!("{}  defib    proposes {what}, and waits for you. Type this in a second terminal:", when(at));
         wrap(&line, TEXT_AT, COLUMNS).iter().for_each(|line| show(line));
@@ -348,8 +348,8 @@ impl Printer {
     fn end(&mut self, rehearsal: &Rehearsal, played: &Played, folder: &Folder) -> Verdict {
         let verdict = judge(rehearsal, played);
         if let Some(timeline) = self.timeline.as_mut().filter(|_| self.text) {
-            timeline.rest().iter().for_each(|one| sentence(one, &self.defib));
-            let left_out = timeline.left_out;
+            timeline.drain_all().iter().for_each(|one| sentence(one, &self.defib));
+            let left_out = timeline.omitted;
             self.raw(&format!("{:>9}  ({left_out} smaller events are not shown; --all shows them)", ""));
         }
         // A model that has ended takes no commands, and its folder may be gone. The steps are then those for a cluster.
@@ -385,8 +385,8 @@ impl Printer {
 }
 
 /// Prints a sentence of the story. A long sentence is wrapped.
-fn sentence(one: &Sentence, defib: &str) {
-    let line = format!("{}  {:<7}  {}", when(one.at), one.who, typed(&one.text, defib));
+fn sentence(one: &TimelineEntry, defib: &str) {
+    let line = format!("{}  {:<7}  {}", when(one.at), one.actor, with_invocation(&one.text, defib));
     wrap(&line, TEXT_AT, COLUMNS).iter().for_each(|line| show(line));
 }
 

@@ -13,7 +13,7 @@ use defib_engine::time::{ClockReading, HumanDuration};
 use serde_json::{Value, json};
 
 use super::{Exit, Output, complain, error_line, out, out_json, sentence};
-use crate::api::MODEL;
+use crate::api::SIMULATION_NOTICE;
 use crate::config::{override_disruptive_limit, set_threshold};
 use crate::daemon::replay::{self, Decision, Difference, Played};
 use crate::journal::recording::{RecordedIntent, Recording, RecordingHeader};
@@ -208,7 +208,7 @@ fn tell(recording: &Recording, changes: &[String], played: &Played) {
     let time = |now: ClockReading| wall_clock::format_time(now.wall.0);
     let nodes = header.settings.cluster.nodes.len();
     if header.model {
-        out(MODEL);
+        out(SIMULATION_NOTICE);
     }
     sentence(&format!(
         "{} of {}: {nodes} nodes, mode {}, recorded by defib {}",
@@ -336,7 +336,7 @@ fn document(recording: &Recording, changes: &[String], played: &Played) -> Value
         Decision::Absent(playbook) => json!({"held": [], "no_playbook": playbook}),
     };
     json!({
-        "version": crate::api::VERSION, "model": header.model,
+        "version": crate::api::API_VERSION, "model": header.model,
         "cluster": header.cluster, "incident": header.incident, "program": header.version,
         "mode": header.mode.to_string(), "from_start": header.from_start,
         "begins_at_ms": header.begins_at.wall.0, "opened_at_ms": header.opened_at.wall.0, "until_ms": played.until.wall.0,

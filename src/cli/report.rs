@@ -8,12 +8,12 @@ use defib_engine::proof::PlaybookProof;
 
 use super::incident::{Found, Which};
 use super::{Exit, Output, again, out, out_json};
-use crate::api::Watched;
+use crate::api::WatchedCluster;
 use crate::clock::Clock;
 use crate::compose;
 use crate::config::Config;
 use crate::journal::{heartbeat, writer_pid};
-use crate::report::postmortem::{Source, logged, made, markdown};
+use crate::report::postmortem::{PostmortemInput, build_postmortem, log_statements, render_markdown};
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
@@ -37,32 +37,32 @@ pub(super) fn main(typed: &Typed, config: &Config, playbooks: &[Playbook]) -> Ex
     };
     let cluster = config.clusters.iter().find(|one| one.name == found.cluster);
     let beside = config.clusters.len() > 1;
-    let unknown = || Watched { name: found.cluster.clone(), ..Watched::default() };
+    let unknown = || WatchedCluster { name: found.cluster.clone(), ..WatchedCluster::default() };
     let watched = cluster.map_or_else(unknown, |one| compose::watched(one, beside));
     // The modelled machines run Talos.
-    let watched = Watched { talos: watched.talos || found.model, ..watched };
-    let about = watched.about(config.mode);
+    let watched = WatchedCluster { talos: watched.talos || found.model, ..watched };
+    let about = watched.text_context(config.mode);
     let harmless = playbooks.iter().filter(|one| one.proof == PlaybookProof::Harmless).map(|one| one.name.clone());
     let harmless: BTreeSet<String> = harmless.collect();
     let runs = !found.model && writer_pid(&config.journal_dir).is_some();
-    let made = made(Source {
-        about,
+    let made = build_postmortem(PostmortemInput {
+        context: about,
         incident: &found.id,
         rows: &found.rows,
         damaged: &found.damaged.newest,
         until_ms: known_until(&found, runs, config),
-        watched: runs,
-        model: found.model,
-        canaries: found.model || !config.network_checks.is_empty(),
-        harmless: &harmless,
+        daemon_running: runs,
+        simulated: found.model,
+        has_network_checks: found.model || !config.network_checks.is_empty(),
+        harmless_playbooks: &harmless,
     });
     // This always exists: the incident was found through its own row.
     let Some(mut report) = made else { return Exit::CannotTell };
-    report.logged = logged(&config.journal_dir, &report);
+    report.node_logs = log_statements(&config.journal_dir, &report);
     if typed.output == Output::Json {
         return out_json(&report);
     }
-    markdown(&report, &again(config)).iter().for_each(|line| out(line));
+    render_markdown(&report, &again(config)).iter().for_each(|line| out(line));
     Exit::Well
 }
 

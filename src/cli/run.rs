@@ -38,7 +38,7 @@ pub(super) fn main(config: Config, playbooks: Vec<Playbook>) -> Exit {
         _ => None,
     };
     let print = move |record: &NewRecord| {
-        if let Some(line) = line::of(&record.body) {
+        if let Some(line) = line::from_body(&record.body) {
             // A reload may add other clusters.
             let named = only.is_none() || !record.cluster.is_empty() && only.as_ref() != Some(&record.cluster);
             let cluster = if named { format!("{} ", record.cluster) } else { String::new() };

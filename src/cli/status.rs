@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 
 use super::call::{CallError, Caller, listens, unwatched, without_journal};
 use super::{Exit, Output, again, error_line, out, out_json, recover, runtime, said, show, unread};
-use crate::api::{State, Watched};
+use crate::api::{ClusterStateJson, WatchedCluster};
 use crate::clock::Clock;
 use crate::compose;
 use crate::config::{Config, OperatingMode};
+use crate::history::{ClusterHistory, JournalHistory, RecordStamp};
 use crate::journal::{JournalReader, RecordRow, heartbeat};
-use crate::past::{Cluster, Past, Stamp};
-use crate::report::{COLUMNS, line, picture, rows, wrap};
+use crate::report::{COLUMNS, line, status_screen, terminal_rows, wrap};
 use crate::wall_clock;
 
 /// The greatest number of records that are read. After more records since its start, only the latest changes are shown.
@@ -46,7 +46,7 @@ pub(super) struct Typed {
 }
 
 /// The daemon's own answer; none if it cannot be asked.
-type Live = Option<Result<Vec<State>, CallError>>;
+type Live = Option<Result<Vec<ClusterStateJson>, CallError>>;
 
 pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
     if !typed.watch {
@@ -71,10 +71,10 @@ pub(super) fn main(typed: &Typed, config: &Config) -> Exit {
 
 /// What makes an answer a new one. Figures and durations change all the time, so they do not count.
 fn news(answer: &Live) -> Option<Vec<Value>> {
-    let of = |state: &State| {
+    let of = |state: &ClusterStateJson| {
         let findings: Vec<_> = state.findings.iter().map(|one| &one.key).collect();
         let (proposed, route) = (state.proposal.as_ref().map(|one| &one.run), state.route.direct);
-        let State { cluster, headline, mode, root, run, harm, pauses, .. } = state;
+        let ClusterStateJson { cluster, headline, mode, root, run, harm, pauses, .. } = state;
         json!([cluster, headline.state, mode, root, findings, run, proposed, harm, pauses, route])
     };
     Some(answer.as_ref()?.as_ref().ok()?.iter().map(of).collect())
@@ -97,7 +97,7 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
         (Err(_), Some(_)) => Vec::new(),
         (Err(error), None) => return unread(&error),
     };
-    let past = Past::of(rows.iter().rev());
+    let past = JournalHistory::from_rows(rows.iter().rev());
     let holder = crate::journal::writer_pid(&config.journal_dir);
     let unwatched = live
         .as_deref()
@@ -128,7 +128,7 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
         }
         Some(pid) => mute(pid, last_ms, now_ms),
         // The times in the journal are the model's, so no age is shown.
-        None if past.model => "? the rehearsal is over; what follows is how it ended".to_owned(),
+        None if past.simulated => "? the rehearsal is over; what follows is how it ended".to_owned(),
         None if listens(config) => format!("? what follows may be old: {}", without_journal(config)),
         None => gone(last_ms, now_ms),
     };
@@ -141,7 +141,12 @@ fn once(typed: &Typed, config: &Config, answer: Live, begin: impl FnOnce()) -> E
 
 /// Returns the screen that `defib status` prints for a daemon's answer. `notes` stand below the clusters. `defib` is
 /// the command with which the reader starts this program.
-pub fn status_screen(states: Vec<State>, notes: Vec<String>, past: &Past, defib: &str) -> Vec<String> {
+pub fn status_screen(
+    states: Vec<ClusterStateJson>,
+    notes: Vec<String>,
+    past: &JournalHistory,
+    defib: &str,
+) -> Vec<String> {
     let mode = states.first().map_or(&past.mode, |state| &state.mode);
     let pause = if mode == "observe" || states.iter().all(|state| !state.pauses.is_empty()) {
         String::new()
@@ -154,19 +159,27 @@ pub fn status_screen(states: Vec<State>, notes: Vec<String>, past: &Past, defib:
 
 /// The last states in the journal: of the configured clusters, and of others in which something is open. `at_ms` is
 /// the end of the journal.
-fn recorded(past: &Past, mut watched: Vec<Watched>, canaries: bool, at_ms: i64) -> Vec<State> {
+fn recorded(
+    past: &JournalHistory,
+    mut watched: Vec<WatchedCluster>,
+    canaries: bool,
+    at_ms: i64,
+) -> Vec<ClusterStateJson> {
     for (name, cluster) in &past.clusters {
         let open = !cluster.findings.is_empty() || !cluster.harms.is_empty() || cluster.route.is_some();
         if open && watched.iter().all(|one| one.name != *name) {
-            watched.push(Watched { name: name.clone(), ..Watched::default() });
+            watched.push(WatchedCluster { name: name.clone(), ..WatchedCluster::default() });
         }
     }
-    let state = |watched: Watched| {
+    let state = |watched: WatchedCluster| {
         // The modelled machines run Talos.
-        let watched = Watched { talos: watched.talos || past.model, ..watched };
-        let state =
-            past.cluster(&watched.name).state(watched.about(OperatingMode::Observe), canaries || past.model, at_ms);
-        State { model: past.model, ..state }
+        let watched = WatchedCluster { talos: watched.talos || past.simulated, ..watched };
+        let state = past.cluster(&watched.name).state_at(
+            watched.text_context(OperatingMode::Observe),
+            canaries || past.simulated,
+            at_ms,
+        );
+        ClusterStateJson { simulated: past.simulated, ..state }
     };
     watched.into_iter().map(state).collect()
 }
@@ -174,29 +187,30 @@ fn recorded(past: &Past, mut watched: Vec<Watched>, canaries: bool, at_ms: i64) 
 /// The clusters, the worst first, between the lines `before` and `after`. With a single cluster, all this fits on a
 /// terminal's screen. The last action is shown if there is room.
 fn screen(
-    mut states: Vec<State>,
+    mut states: Vec<ClusterStateJson>,
     (before, after): (Vec<String>, Vec<String>),
-    past: &Past,
+    past: &JournalHistory,
     defib: &str,
 ) -> Vec<String> {
     let wrapped = |lines: Vec<String>| lines.iter().flat_map(|line| wrap(line, 4, COLUMNS)).collect::<Vec<_>>();
     let (before, after, last) = (wrapped(before), wrapped(after), wrapped(last_action(past).into_iter().collect()));
     states.sort_by_key(|state| Reverse(state.headline.state.urgency()));
-    let room = LINES.saturating_sub(rows(&before) + rows(&after));
-    let shown = |state: &State| picture::status(state, &recover::plan::notices(state), defib, room);
+    let room = LINES.saturating_sub(terminal_rows(&before) + terminal_rows(&after));
+    let shown =
+        |state: &ClusterStateJson| status_screen::render_status(state, &recover::plan::notices(state), defib, room);
     let lines: Vec<String> = states.iter().flat_map(shown).collect();
-    let last = if rows(&lines) + last.len() <= room || states.len() > 1 { last } else { Vec::new() };
+    let last = if terminal_rows(&lines) + last.len() <= room || states.len() > 1 { last } else { Vec::new() };
     [before, lines, last, after].concat()
 }
 
 /// `last: restart-kubelet on cp1 worked, 2026-02-17T00:11:55Z`.
-fn last_action(past: &Past) -> Option<String> {
+fn last_action(past: &JournalHistory) -> Option<String> {
     let (cluster, (row, body)) = past.last_action.as_ref()?;
     let worked = past.cluster(cluster).runs.last().filter(|run| {
-        run.ended.as_ref().is_some_and(|(end, run)| end.seq == row.seq && run.outcome() == Some(RunOutcome::Recovered))
+        run.result.as_ref().is_some_and(|(end, run)| end.seq == row.seq && run.outcome() == Some(RunOutcome::Recovered))
     });
-    let worked = worked.map(|run| format!("{} on {} worked", run.decided.1.playbook, run.decided.1.node));
-    let what = worked.or_else(|| line::of(body).map(|line| format!("{} {}", line.label, line.text)))?;
+    let worked = worked.map(|run| format!("{} on {} worked", run.decision.1.playbook, run.decision.1.node));
+    let what = worked.or_else(|| line::from_body(body).map(|line| format!("{} {}", line.label, line.text)))?;
     Some(format!("last: {what}, {}", wall_clock::format_date_time(row.at_ms)))
 }
 
@@ -229,23 +243,23 @@ fn ago(last_ms: i64, now_ms: i64) -> String {
 }
 
 /// The rows that still apply. `live` is the daemon's own answer; null if it does not answer.
-fn json(past: &Past, all: &[RecordRow], holder: Option<u32>, live: Option<&[State]>) -> Value {
+fn json(past: &JournalHistory, all: &[RecordRow], holder: Option<u32>, live: Option<&[ClusterStateJson]>) -> Value {
     // A row is shown as it was written, with keys that this version does not know.
     let written: BTreeMap<i64, &Value> = all.iter().map(|row| (row.seq, &row.json)).collect();
-    let rows = |of: fn(&Cluster) -> Vec<Stamp>| {
+    let rows = |of: fn(&ClusterHistory) -> Vec<RecordStamp>| {
         let all = past.clusters.iter().flat_map(|(name, cluster)| of(cluster).into_iter().map(move |row| (name, row)));
         let shown =
-            |(name, row): (_, Stamp)| json!({"at_ms": row.at_ms, "cluster": name, "body": written.get(&row.seq)});
+            |(name, row): (_, RecordStamp)| json!({"at_ms": row.at_ms, "cluster": name, "body": written.get(&row.seq)});
         all.map(shown).collect::<Vec<_>>()
     };
     json!({
-        "version": crate::api::VERSION,
+        "version": crate::api::API_VERSION,
         "pid": holder,
         "mode": past.mode,
-        "model": past.model,
+        "model": past.simulated,
         "incidents": rows(|cluster| cluster.incidents.values().map(|(row, _)| *row).collect()),
         "findings": rows(|cluster| cluster.findings.values().map(|(row, _)| *row).collect()),
-        "holds": rows(|cluster| cluster.holds.values().map(|(row, _)| *row).collect()),
+        "holds": rows(|cluster| cluster.blockers.values().map(|(row, _)| *row).collect()),
         "routes": rows(|cluster| cluster.route.iter().map(|(row, _)| *row).collect()),
         "harms": rows(|cluster| cluster.harms.values().map(|(row, _)| *row).collect()),
         "clusters": live,
@@ -265,8 +279,8 @@ mod tests {
     /// The screen of these rows, the newest first, on one line.
     fn shown(rows: &[RecordRow], talos: bool) -> String {
         let (nodes, addresses) = (vec!["cp1".to_owned(), "cp2".to_owned()], vec!["192.0.2.1".to_owned()]);
-        let watched = Watched { name: "prod".to_owned(), nodes, addresses, talos, ..Watched::default() };
-        let past = Past::of(rows.iter().rev());
+        let watched = WatchedCluster { name: "prod".to_owned(), nodes, addresses, talos, ..WatchedCluster::default() };
+        let past = JournalHistory::from_rows(rows.iter().rev());
         let lines = screen(recorded(&past, vec![watched], false, 9), Default::default(), &past, "defib");
         lines.join(" ").split_whitespace().collect::<Vec<_>>().join(" ")
     }
@@ -283,9 +297,9 @@ mod tests {
     #[test]
     fn without_a_daemon_the_journal_says_what_changed() {
         let rows = [row(1, "state", json!({"state": "outage", "changed": "suspect, 2m before: new namespace a"}))];
-        let watched = Watched { name: "prod".to_owned(), ..Watched::default() };
-        let states = recorded(&Past::of(&rows), vec![watched], false, 9);
-        assert_eq!(states[0].headline.changed.as_deref(), Some("suspect, 2m before: new namespace a"));
+        let watched = WatchedCluster { name: "prod".to_owned(), ..WatchedCluster::default() };
+        let states = recorded(&JournalHistory::from_rows(&rows), vec![watched], false, 9);
+        assert_eq!(states[0].headline.recent_changes.as_deref(), Some("suspect, 2m before: new namespace a"));
     }
 
     #[test]
@@ -333,7 +347,7 @@ mod tests {
             row(2, "run", json!({"run": "R-1", "state": "done", "text": "the API server is ready"})),
             row(1, "start", json!({"mode": "act"})),
         ];
-        assert_eq!(Past::of(rows.iter().rev()).mode, "observe");
+        assert_eq!(JournalHistory::from_rows(rows.iter().rev()).mode, "observe");
         assert!(shown(&rows, true).contains("R-1 done: the API server is ready"), "{}", shown(&rows, true));
     }
 
@@ -354,7 +368,7 @@ mod tests {
         ];
         let rows = rows.map(|(cluster, kind, body)| RecordRow::from_columns(0, 0, cluster, kind, body));
         let harms = |rows: &[RecordRow]| {
-            let past = Past::of(rows.iter().rev());
+            let past = JournalHistory::from_rows(rows.iter().rev());
             let of =
                 |name| past.cluster(name).harms.keys().map(move |[playbook, node]| format!("{name} {playbook} {node}"));
             Vec::from_iter(of("a").chain(of("b")))

@@ -14,16 +14,16 @@ use defib_engine::time::{ClockReading, MonotonicTime};
 use defib_model::story::{self, Story};
 use defib_model::world::{self, BEGINS, CLUSTER, World};
 
-use crate::api::{self, Frame, Level, Named, State, Watched};
+use crate::api::{self, ClusterStateJson, FindingKeyJson, HealthLevel, StateContext, WatchedCluster};
 use crate::daemon::rehearsal::QUIET;
 use crate::driver::{Driver, Ports};
-use crate::hub::Settled;
+use crate::history::JournalHistory;
+use crate::hub::HubSettings;
 use crate::journal::{NewRecord, RecordBody, RecordRow, records};
-use crate::notify::thread::Thread;
-use crate::past::Past;
+use crate::notify::thread::NotificationThread;
 use crate::playbook;
-use crate::report::recorded::StateRows;
-use crate::report::{picture, postmortem};
+use crate::report::recorded::StateRecorder;
+use crate::report::{postmortem, status_screen};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -33,7 +33,7 @@ struct Asked {
     batches: Vec<JournalBatch>,
     probes: Vec<(ProbeTarget, ProbeKind)>,
     steps: Vec<StepPermit>,
-    states: StateRows,
+    states: StateRecorder,
 }
 
 impl Ports for Asked {
@@ -48,14 +48,14 @@ impl Ports for Asked {
     }
     fn route(&mut self, _: &ClusterId, _: defib_engine::route::ApiRoute) {}
     fn publish(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
-        self.states.see(cluster, status);
+        self.states.observe(cluster, status);
     }
 }
 
-fn watched() -> Watched {
+fn watched() -> WatchedCluster {
     let each = |before: &str| (1..=3).map(|number| format!("{before}{number}")).collect();
     let (nodes, addresses, vip) = (each("cp"), each("192.0.2."), Some("192.0.2.100:6443".to_owned()));
-    Watched { name: CLUSTER.to_owned(), nodes, addresses, vip, talos: true, ..Watched::default() }
+    WatchedCluster { name: CLUSTER.to_owned(), nodes, addresses, vip, talos: true, ..WatchedCluster::default() }
 }
 
 /// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
@@ -72,7 +72,7 @@ fn play(
     if story.on_hypervisor.is_some() {
         world::ask_hypervisor(&mut settings);
     }
-    let settled = Settled { mode, watched: vec![watched()], model: true, ..Settled::default() };
+    let settled = HubSettings { mode, clusters: vec![watched()], simulated: true, ..HubSettings::default() };
     let at = |mono: MonotonicTime| ClockReading { mono, wall: BEGINS.after(mono.since(MonotonicTime(0))) };
     let (first, mut second) = (MonotonicTime(0) + QUIET, MonotonicTime(10_000));
     let mut world = World::new(&settings, story.model(1), 1);
@@ -101,7 +101,7 @@ fn play(
             let stored = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
             world.tell(Duration::from_millis(2), stored);
         }
-        rows.extend(states.due(&settled, now));
+        rows.extend(states.take_due_records(&settled, now));
         probes.drain(..).for_each(|(target, kind)| world.ask(&target, kind));
         steps.drain(..).for_each(|step| drop(world.start(&step)));
         if now.mono < second {
@@ -135,22 +135,22 @@ fn text_of(page: &str) -> String {
 }
 
 /// The terminal and the page have the same first line and the same cells, and the journal has them, too.
-fn screens_agree(live: &State, folded: &State, when: &str) {
-    let terminal = |state| flat(&picture::status(state, &[], "defib", usize::MAX).join("\n"));
+fn screens_agree(live: &ClusterStateJson, folded: &ClusterStateJson, when: &str) {
+    let terminal = |state| flat(&status_screen::render_status(state, &[], "defib", usize::MAX).join("\n"));
     let (with, without) = (terminal(live), terminal(folded));
     let page = flat(&text_of(&crate::web::page_of_state(&watched(), live)));
     let level = live.headline.state;
     let (shown_level, title, sentence) = live.headline.summary();
-    let first = flat(&format!("{} {title} {sentence}", shown_level.sign()));
+    let first = flat(&format!("{} {title} {sentence}", shown_level.symbol()));
     assert!(page.contains(&first) && with.contains(&flat(sentence)), "{when}: {first}\n{page}\n{with}");
     // Two lines of the screen are about the daemon.
-    let screen = picture::status(live, &[], "defib", 22);
-    assert!(crate::report::rows(&screen) <= 22, "{when}:\n{}", screen.join("\n"));
-    let first_lines = live.headline.affected.iter().chain(&live.headline.next);
+    let screen = status_screen::render_status(live, &[], "defib", 22);
+    assert!(crate::report::terminal_rows(&screen) <= 22, "{when}:\n{}", screen.join("\n"));
+    let first_lines = live.headline.affected.iter().chain(&live.headline.next_steps);
     // As a shell reads a command that is continued.
     let shown = flat(&screen.join("\n").replace("\\\n", ""));
     assert!(first_lines.into_iter().all(|text| shown.contains(&flat(text))), "{when}: {screen:#?}");
-    assert_eq!(live.headline.affected.is_some(), level != Level::Well, "{when}");
+    assert_eq!(live.headline.affected.is_some(), level != HealthLevel::Healthy, "{when}");
     // Their reasons have figures, which are those of the row's own moment.
     let playbooks = |screen: &str| {
         let lines = screen.split_once("PLAYBOOKS").map_or("", |(_, lines)| lines);
@@ -164,7 +164,7 @@ fn screens_agree(live: &State, folded: &State, when: &str) {
         assert!(page.contains(&format!("{}{}", layer.name(), cells.concat())), "{when}: {cells:?}\n{page}");
         let row = format!("{} {}", layer.name(), cells.join(" "));
         let shown = with.contains(&row) && without.contains(&row);
-        assert!(shown || matches!(level, Level::Well | Level::Risk), "{when}: {row}\n{with}\n{without}");
+        assert!(shown || matches!(level, HealthLevel::Healthy | HealthLevel::Risk), "{when}: {row}\n{with}\n{without}");
     }
 }
 
@@ -173,57 +173,65 @@ fn screens_agree(live: &State, folded: &State, when: &str) {
 fn report_agrees(rows: &[RecordRow], status: &ClusterStatus, (mode, now): (OperatingMode, ClockReading), when: &str) {
     let Some(incident) = status.worst_incident() else { return };
     let (watched, harmless) = (watched(), BTreeSet::new());
-    let source = postmortem::Source {
-        about: watched.about(mode),
+    let source = postmortem::PostmortemInput {
+        context: watched.text_context(mode),
         incident: &incident.id,
         rows,
         damaged: &[],
         until_ms: now.wall.0 + 1,
-        watched: true,
-        model: true,
-        canaries: true,
-        harmless: &harmless,
+        daemon_running: true,
+        simulated: true,
+        has_network_checks: true,
+        harmless_playbooks: &harmless,
     };
     // The journal gets an incident after five seconds.
-    let Some(report) = postmortem::made(source) else { return };
-    let (level, root) = (Level::of(status), status.root_cause().map(Named::from));
-    assert!(report.worst >= level || report.ended_ms.is_some(), "{when}: {level} is not in {report:#?}");
-    let named = |row: &RecordRow| matches!(&row.body, RecordBody::State(one) if one.root.as_ref().map(Named::from) == report.root);
-    let past_its_worst = level < report.worst && rows.iter().any(named);
+    let Some(report) = postmortem::build_postmortem(source) else { return };
+    let (level, root) = (HealthLevel::from_status(status), status.root_cause().map(FindingKeyJson::from));
+    assert!(report.worst_level >= level || report.ended_ms.is_some(), "{when}: {level} is not in {report:#?}");
+    let named = |row: &RecordRow| matches!(&row.body, RecordBody::State(one) if one.root.as_ref().map(FindingKeyJson::from) == report.root);
+    let past_its_worst = level < report.worst_level && rows.iter().any(named);
     assert!(report.root == root || past_its_worst, "{when}: status has {root:?}, report {:?}", report.root);
 }
 
 fn agrees(story: &Story, mode: OperatingMode, playbooks: &[Playbook]) {
     let (rows, seconds) = play(story, mode, playbooks);
     let watched = watched();
-    let about = watched.about(mode);
-    let (mut past, mut thread, mut taken) = (Past::default(), Thread::default(), 0);
-    let (mut live, mut written, mut reported) = (api::state(Frame::default(), None), None, None);
+    let about = watched.text_context(mode);
+    let (mut past, mut thread, mut taken) = (JournalHistory::default(), NotificationThread::default(), 0);
+    let (mut live, mut written, mut reported) = (api::build_cluster_state(StateContext::default(), None), None, None);
     for (now, mut status, upto) in seconds {
         let when = format!("{} in mode {mode} at {:?}", story.name, now.mono.since(MonotonicTime(0) + QUIET));
         let at = i64::try_from(now.mono.0).unwrap();
         for row in &rows[std::mem::replace(&mut taken, upto)..upto] {
-            thread.take(&row.body, past.take(row), at, at);
+            thread.apply_record(&row.body, past.apply_row(row), at, at);
         }
         let cluster = past.cluster(CLUSTER);
-        let (row, shown) = cluster.shown.clone().unwrap();
+        let (row, shown) = cluster.last_state.clone().unwrap();
         // Screens and reports take long to make. So they are compared when the state has changed.
         if written.replace(row.seq) != Some(row.seq) {
-            live = api::state(Frame::of(about, now), Some(&status));
-            screens_agree(&live, &cluster.state(about, true, now.wall.0), &when);
+            live = api::build_cluster_state(StateContext::without_daemon(about, now), Some(&status));
+            screens_agree(&live, &cluster.state_at(about, true, now.wall.0), &when);
         }
         let cause = (shown.state.clone(), shown.incident.clone(), shown.root.clone(), cluster.incident_rows.len());
         if reported.replace(cause.clone()) != Some(cause) {
             report_agrees(&rows[..upto], &status, (mode, now), &when);
         }
         (status.decisions, status.run) = (Vec::new(), None);
-        let (is, root) = (api::headline(about, Some(&status)), status.root_cause().map(Named::from));
-        assert_eq!((is.state.name(), &root), (&*shown.state, &shown.root.as_ref().map(Named::from)), "{when}");
+        let (is, root) = (api::build_headline(about, Some(&status)), status.root_cause().map(FindingKeyJson::from));
+        assert_eq!((is.state.name(), &root), (&*shown.state, &shown.root.as_ref().map(FindingKeyJson::from)), "{when}");
         // The reason why something is unknown has figures.
-        assert!(is.sentence == shown.summary || is.state == Level::Unknown, "{when}: {is:#?} {shown:#?}");
-        assert_eq!((is.also, is.affected, is.sure), (shown.other_causes, shown.affected, shown.confidence), "{when}");
-        if let Some(message) = thread.say(&live, now, &[]) {
-            assert_eq!((&*message.state, message.root.as_ref().map(Named::from)), (is.state.name(), root), "{when}");
+        assert!(is.sentence == shown.summary || is.state == HealthLevel::Unknown, "{when}: {is:#?} {shown:#?}");
+        assert_eq!(
+            (is.other_problems, is.affected, is.confidence),
+            (shown.other_causes, shown.affected, shown.confidence),
+            "{when}"
+        );
+        if let Some(message) = thread.poll_notice(&live, now, &[]) {
+            assert_eq!(
+                (&*message.state, message.root.as_ref().map(FindingKeyJson::from)),
+                (is.state.name(), root),
+                "{when}"
+            );
             assert!(message.text.contains(&live.headline.sentence), "{when}: {}", message.text);
         }
     }

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use crate::client::etcd::EtcdMemberClient;
 use crate::clients::FleetClients;
 use crate::clock::Clock;
-use crate::hub::Hub;
+use crate::hub::StatusHub;
 use crate::sanitize::format_error_chain;
 use crate::snapshot::{self, SnapshotDirectory};
 
@@ -31,7 +31,7 @@ const ASK_WITHIN: Duration = Duration::from_secs(5);
 pub(super) fn start<'a>(
     snapshot_folders: impl Iterator<Item = &'a Arc<SnapshotDirectory>>,
     clients: &Arc<FleetClients>,
-    (hub, turn): &(Arc<Hub>, Arc<Mutex<()>>),
+    (hub, turn): &(Arc<StatusHub>, Arc<Mutex<()>>),
     clock: Clock,
     tasks: &mut JoinSet<()>,
 ) {
@@ -43,7 +43,7 @@ pub(super) fn start<'a>(
 async fn keep(
     snapshots: Arc<SnapshotDirectory>,
     clients: Arc<FleetClients>,
-    hub: Arc<Hub>,
+    hub: Arc<StatusHub>,
     clock: Clock,
     turn: Arc<Mutex<()>>,
 ) {
@@ -81,7 +81,7 @@ async fn keep(
 }
 
 /// The cluster has no outage, and no run is under way. A cluster without a status yet is not quiet.
-fn is_quiet(hub: &Hub, cluster: &str) -> bool {
+fn is_quiet(hub: &StatusHub, cluster: &str) -> bool {
     hub.latest(cluster).1.is_some_and(|status| !status.has_failure() && status.run.is_none())
 }
 

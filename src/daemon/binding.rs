@@ -125,7 +125,7 @@ impl<O: Outside> Driver<Live<O>> {
         self.bind(settings, (moved, &changed), now);
         if heirs.has_renames() {
             // The threads for messages and logs follow the new names.
-            self.ports.hub.tell(&records::process_record(RecordBody::Successors(heirs.clone()), now.wall));
+            self.ports.hub.publish_record(&records::process_record(RecordBody::Successors(heirs.clone()), now.wall));
         }
         heirs
     }

@@ -13,7 +13,7 @@ use super::DaemonError;
 use super::reload::Loaded;
 use super::thread::Thread;
 use crate::config::{ClusterConfig, Config};
-use crate::hub::Hub;
+use crate::hub::StatusHub;
 use crate::journal::RecordBody;
 use crate::journal::successors::SuccessorsBody;
 use crate::logs::{ArchivedIncident, IncidentLogArchiver, LogDirectory, LogReceiver, SenderRegistry};
@@ -23,7 +23,10 @@ use crate::observe::worker_addresses;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts the thread, if `logs` is configured. `loaded`: the configuration, and every later one.
-pub(super) fn start(mut loaded: watch::Receiver<Arc<Loaded>>, hub: &Arc<Hub>) -> Result<Option<Thread>, DaemonError> {
+pub(super) fn start(
+    mut loaded: watch::Receiver<Arc<Loaded>>,
+    hub: &Arc<StatusHub>,
+) -> Result<Option<Thread>, DaemonError> {
     let first = Arc::clone(&loaded.borrow());
     let Some(logs) = first.config.logs else { return Ok(None) };
     let (folder, senders, hub) =
@@ -49,7 +52,7 @@ pub(super) fn start(mut loaded: watch::Receiver<Arc<Loaded>>, hub: &Arc<Hub>) ->
 /// Runs until a reload renames a cluster or a node, and returns the renames after the hub's `revision`.
 async fn follow(
     loaded: &mut watch::Receiver<Arc<Loaded>>,
-    (hub, revision): (&Hub, &mut u64),
+    (hub, revision): (&StatusHub, &mut u64),
     senders: &SenderRegistry,
     mut keeper: IncidentLogArchiver,
 ) -> Option<Vec<SuccessorsBody>> {
@@ -84,7 +87,7 @@ async fn follow(
 }
 
 /// Tells the receiver whose lines come from which address.
-fn tell(senders: &SenderRegistry, config: &Config, hub: &Hub) {
+fn tell(senders: &SenderRegistry, config: &Config, hub: &StatusHub) {
     let nodes = config.clusters.iter().flat_map(|cluster| cluster.nodes.iter().map(move |node| (cluster, node)));
     senders.set_configured(nodes.map(|(cluster, node)| (cluster.name.clone(), node.name.clone(), node.address)));
     let workers = |cluster: &ClusterConfig| {
@@ -98,7 +101,7 @@ fn tell(senders: &SenderRegistry, config: &Config, hub: &Hub) {
     senders.set_vip_holders(config.clusters.iter().filter_map(holder));
 }
 
-fn incidents(cluster: &ClusterConfig, hub: &Hub) -> Vec<ArchivedIncident> {
+fn incidents(cluster: &ClusterConfig, hub: &StatusHub) -> Vec<ArchivedIncident> {
     let incident = |id: &String| ArchivedIncident {
         cluster: cluster.name.clone(),
         id: id.clone(),

@@ -23,13 +23,13 @@ use super::{DaemonError, Outside};
 use crate::api;
 use crate::clock::Clock;
 use crate::driver::Ports;
-use crate::hub::{Hub, Owed, Question, Settled};
+use crate::hub::{HubSettings, PendingReplies, QueuedCommand, StatusHub};
 use crate::journal::body::TextBody;
 use crate::journal::recording::FlightRecorder;
 use crate::journal::{Journal, JournalError, NewRecord, RecordBody, WriteBatch, records};
-use crate::metrics::{self, Gauges};
+use crate::metrics::{self, ClusterGauges};
 use crate::report::layers;
-use crate::report::recorded::StateRows;
+use crate::report::recorded::StateRecorder;
 use crate::sanitize::format_error_chain;
 
 /// Lines of the story that wait for the terminal. Further ones are not printed, but the journal has them all.
@@ -48,9 +48,9 @@ pub(super) struct Live<O> {
     answers: mpsc::Sender<EngineEvent>,
     pub(super) outside: O,
     story: SyncSender<NewRecord>,
-    gauges: Gauges,
-    pub(super) hub: Arc<Hub>,
-    owed: Owed,
+    gauges: ClusterGauges,
+    pub(super) hub: Arc<StatusHub>,
+    owed: PendingReplies,
     /// Intents without an outcome, by the step's id.
     open: BTreeMap<String, Open>,
     /// Every cluster's layers as they were last written to the journal.
@@ -59,7 +59,7 @@ pub(super) struct Live<O> {
     levels_changed: BTreeMap<ClusterId, RecordBody>,
     levels_written_at: Option<MonotonicTime>,
     uptime: Uptime,
-    states: StateRows,
+    states: StateRecorder,
     /// `None` without a journal: recordings lie beside it.
     pub(super) recorder: Option<FlightRecorder>,
     pub(super) binding: Binding,
@@ -79,7 +79,7 @@ impl<O> Live<O> {
     pub(super) fn new(
         (journal, answers): (Result<Arc<Journal>, String>, mpsc::Sender<EngineEvent>),
         outside: O,
-        (hub, story): (Arc<Hub>, SyncSender<NewRecord>),
+        (hub, story): (Arc<StatusHub>, SyncSender<NewRecord>),
         recorder: Option<FlightRecorder>,
         binding: Binding,
     ) -> Live<O> {
@@ -90,23 +90,23 @@ impl<O> Live<O> {
             answers,
             outside,
             story,
-            gauges: Gauges::default(),
+            gauges: ClusterGauges::default(),
             hub,
-            owed: Owed::default(),
+            owed: PendingReplies::default(),
             open: BTreeMap::new(),
             levels: BTreeMap::new(),
             levels_changed: BTreeMap::new(),
             levels_written_at: None,
             uptime: Uptime::default(),
-            states: StateRows::default(),
+            states: StateRecorder::default(),
             recorder,
             binding,
             systemd: Systemd::default(),
         }
     }
 
-    pub(super) fn asked(&mut self, question: Question) -> EngineEvent {
-        EngineEvent::CommandReceived(self.owed.take(question))
+    pub(super) fn asked(&mut self, question: QueuedCommand) -> EngineEvent {
+        EngineEvent::CommandReceived(self.owed.register(question))
     }
 
     pub(super) fn life(&self, body: RecordBody, clock: Clock) {
@@ -134,15 +134,15 @@ impl<O> Live<O> {
     }
 
     /// Applies a new configuration: other clusters, or other settings for the same ones.
-    pub(super) fn settle(&mut self, settled: Settled) {
-        let watched = |cluster: &ClusterId| settled.watched.iter().any(|one| one.name == *cluster);
-        self.gauges.keep(watched);
+    pub(super) fn settle(&mut self, settled: HubSettings) {
+        let watched = |cluster: &ClusterId| settled.clusters.iter().any(|one| one.name == *cluster);
+        self.gauges.retain_clusters(watched);
         self.levels.retain(|cluster, _| watched(cluster));
         self.levels_changed.retain(|cluster, _| watched(cluster));
         // Before the journal learns of new names, so that these minutes follow them.
         self.write_days(self.binding.turn, watched);
-        self.states.settle(&settled);
-        self.hub.settle(settled);
+        self.states.reconfigure(&settled);
+        self.hub.reconfigure(settled);
     }
 
     /// Gives the journal the minutes that were watched, if that is due.
@@ -161,7 +161,7 @@ impl<O> Live<O> {
 
     /// Writes what `status` shows to the journal if it changed.
     pub(super) fn states(&mut self, now: ClockReading) {
-        let records = self.states.due(&self.hub.settled(), now);
+        let records = self.states.take_due_records(&self.hub.settings(), now);
         if !records.is_empty() {
             self.append(WriteBatch { records, ..WriteBatch::default() });
         }
@@ -186,10 +186,10 @@ impl<O> Live<O> {
 
     /// Logs the state on one line, in the same words as on every screen.
     fn say_the_state(&self, cluster: &ClusterId, status: &ClusterStatus) {
-        let settled = self.hub.settled();
-        let Some(watched) = settled.watched.iter().find(|one| one.name == *cluster) else { return };
-        let told = api::headline(watched.about(settled.mode), Some(status));
-        tracing::info!(target: "defib::state", "{cluster}: {}", crate::report::line::state(&told));
+        let settled = self.hub.settings();
+        let Some(watched) = settled.clusters.iter().find(|one| one.name == *cluster) else { return };
+        let told = api::build_headline(watched.text_context(settled.mode), Some(status));
+        tracing::info!(target: "defib::state", "{cluster}: {}", crate::report::line::state_line(&told));
     }
 
     /// Writes a batch without waiting for its answer.
@@ -205,7 +205,7 @@ impl<O> Live<O> {
 
     /// If the terminal's queue is full, the line is not printed. The journal has it.
     fn tell(&self, record: &NewRecord) {
-        self.hub.tell(record);
+        self.hub.publish_record(record);
         let _ = self.story.try_send(record.clone());
     }
 
@@ -236,7 +236,7 @@ impl<O: Outside> Ports for Live<O> {
         if let Some(recorder) = &mut self.recorder {
             recorder.record_batch(&batch);
         }
-        metrics::written(&batch);
+        metrics::record_batch(&batch);
         for record in &batch.records {
             // `notify` sends messages to people; these lines are for people who only read the log.
             match record {
@@ -299,14 +299,14 @@ impl<O: Outside> Ports for Live<O> {
     }
 
     fn publish(&mut self, cluster: &ClusterId, status: &ClusterStatus) {
-        let changed = self.gauges.show(cluster, status);
+        let changed = self.gauges.update(cluster, status);
         self.hub.publish(cluster, status);
-        self.states.see(cluster, status);
+        self.states.observe(cluster, status);
         if changed {
-            self.uptime.changed(cluster, api::Level::of(status), self.binding.turn);
+            self.uptime.changed(cluster, api::HealthLevel::from_status(status), self.binding.turn);
             self.say_the_state(cluster, status);
         }
-        let levels = layers::body(status);
+        let levels = layers::record_body(status);
         if self.levels.get(cluster) == Some(&levels) {
             self.levels_changed.remove(cluster);
         } else {
@@ -328,7 +328,7 @@ impl<O: Outside> Ports for Live<O> {
     }
 
     fn reply(&mut self, command: u64, reply: CommandReply) {
-        self.owed.answer(command, reply);
+        self.owed.send_reply(command, reply);
     }
 }
 

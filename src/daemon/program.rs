@@ -16,34 +16,34 @@ use super::serve::{Served, serve};
 use super::{ANSWERS_MAX, DaemonError, Outside};
 use crate::clock::Clock;
 use crate::driver::Driver;
-use crate::hub::{Hub, Question, Settled};
+use crate::hub::{HubSettings, QueuedCommand, StatusHub};
 use crate::journal::body::StartBody;
 use crate::journal::recording::FlightRecorder;
 use crate::journal::{Journal, NewRecord, RecordBody};
 use crate::sanitize::format_error_chain;
-use crate::web::Listening;
+use crate::web::WebListener;
 
 /// The parts of a program.
 pub(super) struct Parts<'a> {
     pub(super) clock: Clock,
     pub(super) settings: &'a FleetSettings,
-    pub(super) settled: Settled,
+    pub(super) settled: HubSettings,
     /// The state that earlier processes left.
     pub(super) binding: Binding,
     /// The journal, or why there is none.
     pub(super) journal: Result<Arc<Journal>, String>,
     pub(super) folder: &'a Path,
     /// The dashboard, where there is one.
-    pub(super) listening: Option<Listening>,
+    pub(super) listening: Option<WebListener>,
     /// The thread that prints.
     pub(super) story: SyncSender<NewRecord>,
     pub(super) started: StartBody,
 }
 
 pub(super) struct Program<O> {
-    pub(super) hub: Arc<Hub>,
+    pub(super) hub: Arc<StatusHub>,
     /// Commands of people.
-    pub(super) questions: mpsc::Receiver<Question>,
+    pub(super) questions: mpsc::Receiver<QueuedCommand>,
     /// Answers of the journal.
     pub(super) answered: mpsc::Receiver<EngineEvent>,
     pub(super) driver: Driver<Live<O>>,
@@ -60,11 +60,11 @@ impl<O: Outside> Program<O> {
     /// Anything that is missing, before any cluster was probed. A rehearsal goes on if its socket or listener fails.
     pub(super) fn new(
         parts: Parts<'_>,
-        outside: impl FnOnce(&Arc<Hub>) -> Result<O, DaemonError>,
+        outside: impl FnOnce(&Arc<StatusHub>) -> Result<O, DaemonError>,
     ) -> Result<Program<O>, DaemonError> {
         let Parts { clock, settings, settled, mut binding, journal, folder, listening, story, started } = parts;
-        let model = settled.model;
-        let (hub, questions) = Hub::new(clock, settled);
+        let model = settled.simulated;
+        let (hub, questions) = StatusHub::new(clock, settled);
         let hub = Arc::new(hub);
         let served = match serve(&hub, folder, listening, journal.is_ok()) {
             Err(error) if model => {

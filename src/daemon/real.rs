@@ -21,7 +21,7 @@ use crate::clients::FleetClients;
 use crate::clock::Clock;
 use crate::config::{ClusterConfig, Config};
 use crate::execute::{EVIDENCE_DIR, PendingTalosCalls, StepExecutor};
-use crate::hub::Hub;
+use crate::hub::StatusHub;
 use crate::hypervisor::HypervisorDriver;
 use crate::observe::{self, ClusterObserver};
 
@@ -46,7 +46,7 @@ struct Probes {
     events: mpsc::Sender<EngineEvent>,
     clock: Clock,
     /// Shows when a cluster is quiet enough for a snapshot, and whether one is taken. `None`: no snapshots are taken.
-    snapshots: Option<(Arc<Hub>, Arc<Mutex<()>>)>,
+    snapshots: Option<(Arc<StatusHub>, Arc<Mutex<()>>)>,
 }
 
 /// The probes of one cluster, or those of the network check addresses. They end when this is dropped.
@@ -63,7 +63,7 @@ impl Real {
         lifelines: ApiFallbacks,
         events: mpsc::Sender<EngineEvent>,
         clock: Clock,
-        snapshots: Option<Arc<Hub>>,
+        snapshots: Option<Arc<StatusHub>>,
     ) -> Result<Real, DaemonError> {
         let asking = Thread::start("clusters", async { match awake_time::run_heartbeat().await {} })
             .map_err(DaemonError::Ask)?;

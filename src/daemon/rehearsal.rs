@@ -32,13 +32,13 @@ use super::ports::STORY_MAX;
 use super::program::{Parts, Program};
 use super::shutdown::{Farewell, leave, next_word, signalled};
 use super::{DaemonError, Outside, own, turn};
-use crate::api::{self, Headline, Watched};
+use crate::api::{self, ClusterHeadline, WatchedCluster};
 use crate::clock::Clock;
 use crate::config::ReceiverConfig;
-use crate::hub::Settled;
+use crate::hub::HubSettings;
 use crate::journal::body::StartBody;
 use crate::journal::{Journal, NewRecord, machines};
-use crate::web::{self, Listening};
+use crate::web::{self, WebListener};
 use crate::{metrics, notify};
 use defib_model::STEP;
 use defib_model::bystander::Seen;
@@ -119,7 +119,7 @@ pub struct Played {
     /// All records, up to a limit.
     pub records: Vec<NewRecord>,
     /// The cluster's state at the end, as the program reports it. `None`: a signal ended the rehearsal.
-    pub headline: Option<Headline>,
+    pub headline: Option<ClusterHeadline>,
     /// How to keep the story from happening again, with the command to type. `None`: there was no risk before it began.
     pub prevention: Option<String>,
     /// The first thing that the program could not check for a while after the first cue, and why.
@@ -145,12 +145,12 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
     let Rehearsal { story, settings, seed, .. } = &rehearsal;
     let mut listening = None;
     if let Some(address) = rehearsal.listen {
-        let recorder = metrics::install()?;
-        metrics::of_a_model();
+        let recorder = metrics::install_recorder()?;
+        metrics::mark_simulated();
         let listener = web::bind(address).await.map_err(|source| DaemonError::Listen { address, source })?;
         let address = listener.local_addr().map_err(|source| DaemonError::Listen { address, source })?;
         tell(clock.now().wall, Told::Listening(address));
-        listening = Some(Listening::new(listener, recorder, &[]).map_err(DaemonError::Token)?);
+        listening = Some(WebListener::new(listener, recorder, &[]).map_err(DaemonError::Token)?);
     }
     let journal = Arc::new(journal);
     let kept = Arc::downgrade(&journal);
@@ -202,7 +202,7 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
             events.push(EngineEvent::ObserverHealth(ObserverHealth { timer_lag: Duration::ZERO, pause_file }));
         }
         if rehearsal.listen.is_some() {
-            events.iter().for_each(metrics::taken);
+            events.iter().for_each(metrics::record_event);
         }
         wake = turn(&mut driver, events, now).map(|wake| wake.max(MonotonicTime(now.mono.0 + 1)));
         if let Some(run) = driver.status(&CLUSTER.to_owned()).and_then(|status| course.sees(status, now.mono)) {
@@ -233,13 +233,13 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
         let whole = status.is_none_or(|status| !status.has_failure());
         if let Some(end) = course.ends(now.mono, runs, whole) {
             let mut played = course.played(end, now.mono);
-            if let (Some(watched), Some(status)) = (settled(settings).watched.first(), status) {
-                let about = watched.about(settings.mode);
-                played.headline = Some(api::headline(about, Some(status)));
+            if let (Some(watched), Some(status)) = (settled(settings).clusters.first(), status) {
+                let about = watched.text_context(settings.mode);
+                played.headline = Some(api::build_headline(about, Some(status)));
                 // A virtual machine may have used much CPU time then, and little now.
                 let figures = machines::node_metrics(played.records.iter().map(|record| &record.body));
                 let then = ClusterStatus { node_metrics: figures, ..ClusterStatus::default() };
-                played.prevention = prevention(story, &watched.nodes, |key| api::steps(about, &then, key));
+                played.prevention = prevention(story, &watched.nodes, |key| api::finding_steps(about, &then, key));
             }
             tell(now.wall, Told::Over(&played));
             if !rehearsal.keep {
@@ -279,20 +279,25 @@ pub fn alone(story: &Story, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
     (std::mem::take(&mut course.service), now.since(course.first))
 }
 
-fn settled(settings: &FleetSettings) -> Settled {
-    let watched = settings.clusters.iter().map(|(name, cluster)| Watched {
+fn settled(settings: &FleetSettings) -> HubSettings {
+    let watched = settings.clusters.iter().map(|(name, cluster)| WatchedCluster {
         name: name.clone(),
         nodes: cluster.nodes.clone(),
         addresses: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}")).collect(),
         servers: (1..=cluster.nodes.len()).map(|number| format!("192.0.2.{number}:6443")).collect(),
         vip: Some(VIP.to_owned()),
         talos: true,
-        armed: cluster.allowed_playbooks.iter().cloned().collect(),
-        beside: settings.clusters.len() > 1,
+        allowed_playbooks: cluster.allowed_playbooks.iter().cloned().collect(),
+        has_other_clusters: settings.clusters.len() > 1,
         owner: None,
         runbook: None,
     });
-    Settled { watched: watched.collect(), model: true, canaries: true, ..super::settled::of_program(settings) }
+    HubSettings {
+        clusters: watched.collect(),
+        simulated: true,
+        has_network_checks: true,
+        ..super::settled::of_program(settings)
+    }
 }
 
 fn started(rehearsal: &Rehearsal) -> StartBody {

@@ -25,7 +25,7 @@ use crate::clock::Clock;
 use crate::config::changes::{check_reloadable, list_changes};
 use crate::config::{ClusterConfig, Config, ReceiverConfig};
 use crate::driver::Driver;
-use crate::hub::{Hub, Reload};
+use crate::hub::{ReloadRequest, StatusHub};
 use crate::journal::{Journal, RecordBody, body};
 use crate::logs::LogDirectory;
 use crate::yaml::YamlErrors;
@@ -47,11 +47,11 @@ pub(super) struct Fresh {
 
 /// Reads the configuration for each request. A disk that hangs blocks nothing else.
 pub(super) async fn read(
-    mut asked: mpsc::Receiver<Reload>,
+    mut asked: mpsc::Receiver<ReloadRequest>,
     current: watch::Receiver<Arc<Loaded>>,
     fresh: mpsc::Sender<Fresh>,
 ) {
-    while let Some(Reload { by, answer }) = asked.recv().await {
+    while let Some(ReloadRequest { by, reply_tx: answer }) = asked.recv().await {
         let old = Arc::clone(&current.borrow());
         let read = tokio::task::spawn_blocking(move || judged(&old)).await;
         let read = read.unwrap_or_else(|error| Err(vec![format!("it could not be read: {error}")]));
@@ -116,7 +116,7 @@ impl Running {
         mut telling: Telling,
     ) -> Result<Running, DaemonError> {
         if loaded.config.full_metrics {
-            metrics::full();
+            metrics::enable_full_metrics();
         }
         if let Some(listen) = loaded.config.metrics_listen.clone().filter(|_| telling.lasts) {
             tokio::spawn(metrics_auth::monitor_metrics_auth(listen));
@@ -226,7 +226,7 @@ impl Running {
 
 /// Sends messages to people, on its own thread.
 pub(super) struct Telling {
-    hub: Arc<Hub>,
+    hub: Arc<StatusHub>,
     journal: Weak<Journal>,
     /// False in a short-lived process: it sends no messages.
     lasts: bool,
@@ -236,7 +236,7 @@ pub(super) struct Telling {
 }
 
 impl Telling {
-    pub(super) fn new(hub: &Arc<Hub>, journal: Weak<Journal>, lasts: bool) -> Telling {
+    pub(super) fn new(hub: &Arc<StatusHub>, journal: Weak<Journal>, lasts: bool) -> Telling {
         Telling { hub: Arc::clone(hub), journal, lasts, thread: None, receivers: watch::Sender::default() }
     }
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 use super::DaemonError;
 use super::thread::Thread;
 use crate::api;
-use crate::hub::Hub;
-use crate::web::socket::Socket;
-use crate::web::{self, Listening, Programs, Site};
+use crate::hub::StatusHub;
+use crate::web::socket::ControlSocket;
+use crate::web::{self, DashboardSite, MonitoringEndpoints, WebListener};
 
 /// If the socket could not be made, it is tried again this often.
 const TRY_SOCKET_EVERY: Duration = Duration::from_secs(5);
@@ -23,25 +23,25 @@ pub(super) type Served = Vec<Thread>;
 /// daemon continues, and tries again. If the journal is not `kept`, a failure is neither reported nor tried again,
 /// because it is to be expected.
 pub(super) fn serve(
-    hub: &Arc<Hub>,
+    hub: &Arc<StatusHub>,
     journal: &Path,
-    listening: Option<Listening>,
+    listening: Option<WebListener>,
     kept: bool,
 ) -> Result<Served, DaemonError> {
     let mut served = Vec::new();
-    let door = listening.as_ref().map(|listening| Arc::clone(&listening.door));
+    let door = listening.as_ref().map(|listening| Arc::clone(&listening.logins));
     let (hub_of_socket, folder) = (Arc::clone(hub), journal.to_owned());
-    match Socket::bind(journal) {
+    match ControlSocket::bind(journal) {
         Ok(socket) => served.push(apart("socket", socket.serve(hub_of_socket, door))?),
         Err(source) if listening.is_none() => {
-            return Err(DaemonError::Socket { path: api::socket(journal), source });
+            return Err(DaemonError::Socket { path: api::socket_path(journal), source });
         }
         Err(error) if kept => {
             tracing::error!(%error, journal = %journal.display(), "no socket: commands cannot reach this daemon");
             let tries = async move {
                 loop {
                     tokio::time::sleep(TRY_SOCKET_EVERY).await;
-                    if let Ok(socket) = Socket::bind(&folder) {
+                    if let Ok(socket) = ControlSocket::bind(&folder) {
                         tracing::warn!("the socket is there: commands reach this daemon again");
                         return socket.serve(hub_of_socket, door).await;
                     }
@@ -51,12 +51,12 @@ pub(super) fn serve(
         }
         Err(_) => {}
     }
-    if let Some(Listening { listener, metrics, guard, door, metrics_listen }) = listening {
-        let programs = Arc::new(Programs::new(Arc::clone(hub), metrics));
+    if let Some(WebListener { listener, metrics, guard, logins: door, metrics_listen }) = listening {
+        let programs = Arc::new(MonitoringEndpoints::new(Arc::clone(hub), metrics));
         if let Some(listen) = metrics_listen {
             served.push(apart("metrics", web::serve_metrics(listen, Arc::clone(&programs)))?);
         }
-        let site = Site::new(Arc::clone(hub), programs, (guard, door), journal.to_owned());
+        let site = DashboardSite::new(Arc::clone(hub), programs, (guard, door), journal.to_owned());
         served.push(apart("listener", web::serve(listener, Arc::new(site)))?);
     }
     Ok(served)

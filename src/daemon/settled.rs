@@ -3,30 +3,35 @@
 use defib_engine::fleet::FleetSettings;
 use defib_engine::proof::PlaybookProof;
 
-use crate::api::Watched;
+use crate::api::WatchedCluster;
 use crate::compose;
 use crate::config::{ClusterConfig, Config};
-use crate::hub::Settled;
+use crate::hub::HubSettings;
 use crate::journal::body::StartBody;
 
 /// The current settings, for readers.
-pub(super) fn settled(config: &Config, settings: &FleetSettings, without_journal: Option<String>) -> Settled {
+pub(super) fn settled(config: &Config, settings: &FleetSettings, without_journal: Option<String>) -> HubSettings {
     let armed =
         |name: &str| settings.clusters.get(name).map(|cluster| cluster.allowed_playbooks.iter().cloned().collect());
-    let watched = |cluster: &ClusterConfig| Watched {
-        armed: armed(&cluster.name).unwrap_or_default(),
+    let watched = |cluster: &ClusterConfig| WatchedCluster {
+        allowed_playbooks: armed(&cluster.name).unwrap_or_default(),
         ..compose::watched(cluster, config.clusters.len() > 1)
     };
     let watched = config.clusters.iter().map(watched).collect();
-    Settled { mode: config.mode, watched, without_journal, ..of_program(settings) }
+    HubSettings { mode: config.mode, clusters: watched, without_journal, ..of_program(settings) }
 }
 
 /// The same without the clusters.
-pub(super) fn of_program(settings: &FleetSettings) -> Settled {
+pub(super) fn of_program(settings: &FleetSettings) -> HubSettings {
     let harmless =
         settings.playbooks.iter().filter(|one| one.proof == PlaybookProof::Harmless).map(|one| one.name.clone());
     let canaries = !settings.network_checks.is_empty();
-    Settled { mode: settings.mode, canaries, harmless: harmless.collect(), ..Settled::default() }
+    HubSettings {
+        mode: settings.mode,
+        has_network_checks: canaries,
+        read_only_playbooks: harmless.collect(),
+        ..HubSettings::default()
+    }
 }
 
 /// The part of the `start` row that describes the program and its settings, without its clusters.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use defib_engine::observation::ClusterId;
 use defib_engine::time::{ClockReading, MonotonicTime};
 
-use crate::api::Level;
+use crate::api::HealthLevel;
 use crate::journal::DailyUptime;
 
 const WRITE_EVERY: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ const DAY_MS: i64 = 86_400_000;
 #[derive(Default)]
 pub(super) struct Uptime {
     /// The state of each cluster, and up to when it is counted.
-    states: BTreeMap<ClusterId, (Level, MonotonicTime)>,
+    states: BTreeMap<ClusterId, (HealthLevel, MonotonicTime)>,
     /// By cluster and day: the milliseconds that were watched, and those of an outage.
     counted: BTreeMap<(ClusterId, i64), (i64, i64)>,
     taken_at: MonotonicTime,
@@ -29,7 +29,7 @@ pub(super) struct Uptime {
 
 impl Uptime {
     /// The cluster has this state from now on.
-    pub(super) fn changed(&mut self, cluster: &ClusterId, level: Level, now: ClockReading) {
+    pub(super) fn changed(&mut self, cluster: &ClusterId, level: HealthLevel, now: ClockReading) {
         if let Some(before) = self.states.insert(cluster.clone(), (level, now.mono)) {
             self.count(cluster, before, now);
         }
@@ -57,9 +57,9 @@ impl Uptime {
     }
 
     /// The length comes from the clock that nobody can set. The wall clock only says which day it is.
-    fn count(&mut self, cluster: &ClusterId, (level, since): (Level, MonotonicTime), now: ClockReading) {
+    fn count(&mut self, cluster: &ClusterId, (level, since): (HealthLevel, MonotonicTime), now: ClockReading) {
         let passed = now.mono.since(since);
-        if level == Level::Unknown || passed > STEP_MAX {
+        if level == HealthLevel::Unknown || passed > STEP_MAX {
             return;
         }
         let passed = i64::try_from(passed.as_millis()).unwrap_or_default();
@@ -67,7 +67,7 @@ impl Uptime {
         for (day, ms) in [(day - 1, passed - today), (day, today)].into_iter().filter(|(_, ms)| *ms > 0) {
             let (watched, outage) = self.counted.entry((cluster.clone(), day)).or_default();
             *watched += ms;
-            *outage += if level == Level::Outage { ms } else { 0 };
+            *outage += if level == HealthLevel::Outage { ms } else { 0 };
         }
     }
 }
@@ -89,7 +89,7 @@ mod tests {
         let take = |uptime: &mut Uptime, s, stays| -> Vec<_> {
             uptime.take(at(s), |_| stays).iter().map(|one| (one.day, one.watched_minutes, one.outage_minutes)).collect()
         };
-        for (s, level) in [(0, Level::Unknown), (15, Level::Degraded), (30, Level::Outage)] {
+        for (s, level) in [(0, HealthLevel::Unknown), (15, HealthLevel::Degraded), (30, HealthLevel::Outage)] {
             uptime.changed(&prod, level, at(s));
         }
         assert!(!uptime.is_due(at(59)) && uptime.is_due(at(60)));

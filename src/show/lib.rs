@@ -1,13 +1,13 @@
-//! What people and programs see of defib: JSON, terminal, page, metrics, messages.
+//! defib's output: JSON API, terminal reports, web page, metrics and notifications.
 //!
 //! It reads the engine's status and the journal's rows, never the engine's own state.
 
 pub mod api;
-mod changed;
+pub mod history;
 pub mod hub;
 pub mod metrics;
 pub mod notify;
-pub mod past;
+mod recent_changes;
 pub mod report;
 pub mod web;
 

@@ -244,7 +244,7 @@ fn read_journal(folder: &Path) {
         if let Ok(records) = reader.recent_records(100, None, &[]) {
             bad_rows_are_named(&records.unreadable);
             for row in &records.rows {
-                let _ = line::of(&row.body);
+                let _ = line::from_body(&row.body);
             }
         }
         if let Ok(intents) = reader.intents(100) {
@@ -341,6 +341,6 @@ fn within(node: &YamlNode, lines: usize, depth: usize) {
 /// What stands behind a `?` in a request of the dashboard's.
 fn a_query(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let fields = routes::query(Some(&text));
+    let fields = routes::parse_query(Some(&text));
     assert!(fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= text.len());
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use defib::api::{Level, Sure};
+use defib::api::{CauseConfidence, HealthLevel};
 use defib_engine::diagnosis::{self, DiagnosisRule};
 use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::status::{ClusterStatus, Finding};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 #[serde(deny_unknown_fields)]
 pub(crate) struct Answer {
     /// How the cluster is.
-    pub(crate) state: Level,
+    pub(crate) state: HealthLevel,
     /// The root's finding. Where nothing hurts service: the first risk that nothing explains.
     pub(crate) root: Option<String>,
     /// The root's node, or `cluster`.
@@ -29,7 +29,7 @@ pub(crate) type Key = (String, String);
 pub(crate) struct Told {
     pub(crate) answer: Answer,
     /// How sure it is of the root; `None`: there is no incident.
-    pub(crate) sure: Option<Sure>,
+    pub(crate) sure: Option<CauseConfidence>,
     /// The open findings, each with those that explain it.
     open: BTreeMap<Key, Vec<Key>>,
     /// What it says that it cannot tell.
@@ -58,16 +58,22 @@ impl Answer {
         let answer = &told.answer;
         let is_state = match self.state {
             // A healthy cluster is healthy with every credential.
-            Level::Well => answer.state == Level::Well || answer.state == Level::Unknown && !told.has_credential,
-            // Only a credential that is not configured would show it.
-            Level::Outage | Level::Degraded if answer.state < self.state && told.lacks_credential_for(whole) => true,
-            // What only bars our own way may be no part of what is asked here; nor may a risk be.
-            Level::Unknown | Level::Risk => answer.state <= self.state.max(Level::Risk),
-            // People lose nothing by it. Whoever lacks the credential that shows it must say that it cannot be told.
-            Level::Degraded if self.root().is_some_and(|root| told.cannot_tell(&root)) => {
-                answer.state <= Level::Degraded
+            HealthLevel::Healthy => {
+                answer.state == HealthLevel::Healthy || answer.state == HealthLevel::Unknown && !told.has_credential
             }
-            right => [Level::Unknown, right].contains(&answer.state),
+            // Only a credential that is not configured would show it.
+            HealthLevel::Outage | HealthLevel::Degraded
+                if answer.state < self.state && told.lacks_credential_for(whole) =>
+            {
+                true
+            }
+            // What only bars our own way may be no part of what is asked here; nor may a risk be.
+            HealthLevel::Unknown | HealthLevel::Risk => answer.state <= self.state.max(HealthLevel::Risk),
+            // People lose nothing by it. Whoever lacks the credential that shows it must say that it cannot be told.
+            HealthLevel::Degraded if self.root().is_some_and(|root| told.cannot_tell(&root)) => {
+                answer.state <= HealthLevel::Degraded
+            }
+            right => [HealthLevel::Unknown, right].contains(&answer.state),
         };
         let is_root =
             answer.root().is_none_or(|root| self.root().as_ref() == Some(&root) || told.is_symptom(&root, whole));
@@ -92,13 +98,13 @@ impl Told {
     /// and is told as no more.
     fn is_symptom(&self, key: &Key, whole: &Told) -> bool {
         let explained = |causes: &Vec<Key>| causes.iter().any(|cause| self.cannot_tell(cause));
-        whole.open.get(key).is_some_and(|causes| self.answer.state < Level::Degraded || explained(causes))
+        whole.open.get(key).is_some_and(|causes| self.answer.state < HealthLevel::Degraded || explained(causes))
     }
 
     /// The worst findings that are open with all credentials each need one that is missing here.
     fn lacks_credential_for(&self, whole: &Told) -> bool {
-        let level = |key: &Key| Level::of_rule(&key.0);
-        let worst = whole.open.keys().filter_map(level).max().filter(|worst| *worst >= Level::Degraded);
+        let level = |key: &Key| HealthLevel::from_rule(&key.0);
+        let worst = whole.open.keys().filter_map(level).max().filter(|worst| *worst >= HealthLevel::Degraded);
         let is_unseen = |key: &Key| self.not_configured.contains(key) || self.without_source.contains(key.0.as_str());
         worst.is_some() && whole.open.keys().filter(|key| level(key) == worst).all(is_unseen)
     }
@@ -114,7 +120,7 @@ impl Told {
 pub(crate) fn tell(text: &str, credentials: &str) -> Result<Told, String> {
     let stage = defib_scenarios::end(text, &format!("; act; armed everything; credentials {credentials}"))?;
     let status = stage.status().ok_or("the cluster was never judged")?;
-    let state = Level::of(status);
+    let state = HealthLevel::from_status(status);
     let (root, node) = root(status).map(named).unzip();
     let acts = stage.acts().iter().map(|act| format!("{} {}", act.playbook, act.node)).collect();
     let open = |one: &Finding| (named(&one.key), one.explained_by.iter().map(named).collect());
@@ -122,7 +128,7 @@ pub(crate) fn tell(text: &str, credentials: &str) -> Result<Told, String> {
     let lacks_source = |rule: &&&DiagnosisRule| rule.probe_kinds.first().is_some_and(|kind| !stage.has_source(*kind));
     Ok(Told {
         answer: Answer { state, root, node, acts },
-        sure: Sure::of(status),
+        sure: CauseConfidence::from_status(status),
         open: status.findings.iter().map(open).collect(),
         unknown: status.unknown.iter().map(|one| named(&one.key)).collect(),
         hypervisor: credentials.contains("hypervisor"),

@@ -70,7 +70,7 @@ impl Case {
             let names: Vec<&str> = names.map(|(_, name)| *name).collect();
             if names.is_empty() { "none".to_owned() } else { names.join(" ") }
         };
-        let (all, is_healthy) = ((1 << held.len()) - 1, self.right.state == defib::api::Level::Well);
+        let (all, is_healthy) = ((1 << held.len()) - 1, self.right.state == defib::api::HealthLevel::Healthy);
         let sets = std::iter::once(set(all)).chain((0..all).rev().map(set).filter(|set| is_healthy || is_played(set)));
         let play = |set: String| answer::tell(&self.text, &set).map(|told| (set, told));
         sets.map(play).collect::<Result<_, _>>().map_err(|why| format!("{}: {why}", self.name))

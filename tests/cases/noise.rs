@@ -3,7 +3,7 @@
 //! A weakness is there from the start, and the cluster lives with it for minutes before its outage begins. It is on the
 //! root's own node, where it misleads most. It is mild: a grave one may well be the cause.
 
-use defib::api::Level;
+use defib::api::HealthLevel;
 
 use super::{Case, Made};
 
@@ -20,7 +20,7 @@ const WEAKNESSES: [(&str, &str, &[&str]); 4] = [
 /// Every case in which something is lost, beside every weakness. A case that is `open` has no root to keep.
 pub(super) fn made(cases: &[Case], open: &str) -> Vec<Made> {
     let beside = |case: &Case, (weakness, planted, related): &(&str, &str, &[&str])| {
-        let root = case.right.root().filter(|_| case.right.state >= Level::Degraded)?;
+        let root = case.right.root().filter(|_| case.right.state >= HealthLevel::Degraded)?;
         let mut inputs = case.text.lines().filter(|line| line.starts_with("> "));
         if inputs.clone().any(|line| related.iter().any(|words| line.contains(words))) {
             return None;

@@ -407,7 +407,7 @@ fn a_real_alertmanager_sees_an_outage_begin_change_and_end() {
             critical: event != NoticeEvent::Degraded,
             ..NoticeBody::default()
         };
-        runtime.block_on(defib::notify::tell(&to, &notice, now())).unwrap();
+        runtime.block_on(defib::notify::send_notification(&to, &notice, now())).unwrap();
     };
     // What it tells others: each severity with whether it is firing.
     let told = |wanted: &str| {

@@ -1,8 +1,8 @@
 //! The input line `screen`: what `defib status` would print at this moment.
 
-use defib::api::{self, Frame, Watched};
+use defib::api::{self, StateContext, WatchedCluster};
+use defib::history::JournalHistory;
 use defib::journal::{NewRecord, RecordRow};
-use defib::past::Past;
 use defib_engine::observation::{ProbeKind, ProbeRequirement};
 
 use super::Stage;
@@ -14,7 +14,10 @@ impl Stage {
     /// Returns the lines of the status screen, each with the prefix `| `.
     pub(crate) fn screen(&self) -> Vec<String> {
         let watched = self.watched();
-        let state = api::state(Frame::of(watched.about(self.settings.mode), self.clocks()), self.status());
+        let state = api::build_cluster_state(
+            StateContext::without_daemon(watched.text_context(self.settings.mode), self.clocks()),
+            self.status(),
+        );
         let as_stored = |(seq, row): (i64, &NewRecord)| RecordRow {
             seq,
             at_ms: row.at_ms,
@@ -23,23 +26,23 @@ impl Stage {
             ..RecordRow::from_columns(0, 0, "", "", Default::default())
         };
         let rows: Vec<RecordRow> = (1..).zip(&self.rows).map(as_stored).collect();
-        let lines = defib::cli::status_screen(vec![state], Vec::new(), &Past::of(&rows), "defib");
+        let lines = defib::cli::status_screen(vec![state], Vec::new(), &JournalHistory::from_rows(&rows), "defib");
         lines.iter().flat_map(|line| line.split('\n')).map(|line| format!("| {line}")).collect()
     }
 
     /// What a configuration would say about the cluster.
-    fn watched(&self) -> Watched {
+    fn watched(&self) -> WatchedCluster {
         let settings = self.settings.clusters.get(&self.cluster).cloned().unwrap_or_default();
         let addresses: Vec<String> = (1..=settings.nodes.len()).map(|number| format!("192.0.2.{number}")).collect();
-        Watched {
+        WatchedCluster {
             name: self.cluster.clone(),
             servers: addresses.iter().map(|address| format!("{address}:6443")).collect(),
             addresses,
             vip: settings.enabled_probes.contains(&ProbeKind::Vip).then(|| VIP.to_owned()),
             talos: settings.enabled_probes.iter().any(|kind| kind.spec().requires == ProbeRequirement::Talos),
-            armed: settings.allowed_playbooks.into_iter().collect(),
+            allowed_playbooks: settings.allowed_playbooks.into_iter().collect(),
             nodes: settings.nodes,
-            ..Watched::default()
+            ..WatchedCluster::default()
         }
     }
 }

@@ -240,7 +240,7 @@ fn document() -> Result<String, String> {
                  added, but never renamed or removed.";
     let document = json!({
         "openapi": "3.1.0",
-        "info": { "title": "defib", "version": defib::api::VERSION.to_string(), "description": about },
+        "info": { "title": "defib", "version": defib::api::API_VERSION.to_string(), "description": about },
         "paths": paths(&mut types)?,
         "components": { "schemas": types.schemas },
     });

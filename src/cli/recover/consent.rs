@@ -11,8 +11,8 @@ use defib_engine::action::ActionClass;
 use tokio::time::Instant;
 
 use super::{Talk, Typed, asks, plan};
-use crate::api::{Named, Offer, PauseEntry, State, Until};
-use crate::report::titled;
+use crate::api::{ClusterStateJson, FindingKeyJson, OfferedPlanJson, PauseEntry, UnblockConditionJson};
+use crate::report::finding_title;
 
 /// How long a yes lasts.
 const LASTS: Duration = Duration::from_secs(30 * 60);
@@ -25,12 +25,12 @@ pub(super) struct Moment {
 }
 
 impl Moment {
-    pub(super) fn of(state: &State) -> Moment {
+    pub(super) fn of(state: &ClusterStateJson) -> Moment {
         Moment { here: Instant::now(), there_ms: state.as_of_ms }
     }
 
     /// The time since then, by the clock that has gone further.
-    pub(super) fn ago(self, now: &State) -> Duration {
+    pub(super) fn ago(self, now: &ClusterStateJson) -> Duration {
         let there = u64::try_from(now.as_of_ms.saturating_sub(self.there_ms)).unwrap_or(0);
         self.here.elapsed().max(Duration::from_millis(there))
     }
@@ -40,11 +40,11 @@ impl Moment {
 #[derive(Debug)]
 pub(super) struct Consent {
     /// The plans that were printed and have not run yet.
-    left: Vec<Offer>,
+    left: Vec<OfferedPlanJson>,
     printed: Moment,
     process: String,
     pauses: Vec<PauseEntry>,
-    findings: BTreeSet<Named>,
+    findings: BTreeSet<FindingKeyJson>,
     /// The findings that were a root, on whichever node.
     causes: BTreeSet<String>,
 }
@@ -56,7 +56,7 @@ pub(super) enum Over {
     Harm(String),
     /// Who paused, and why.
     Pause(String, String),
-    NewCause(Named),
+    NewCause(FindingKeyJson),
     Restarted,
     Expired,
 }
@@ -66,9 +66,9 @@ impl fmt::Display for Over {
         match self {
             Over::Harm(text) => write!(f, "things got worse after an action: {text}"),
             Over::Pause(by, reason) => write!(f, "{by} paused defib: {reason}"),
-            Over::NewCause(Named { finding, scope }) => {
+            Over::NewCause(FindingKeyJson { finding, scope }) => {
                 let node = if scope == "cluster" { "" } else { scope };
-                write!(f, "there is a new cause: {}", titled(finding, &[node]))
+                write!(f, "there is a new cause: {}", finding_title(finding, &[node]))
             }
             Over::Restarted => f.write_str("the daemon has restarted"),
             Over::Expired => write!(f, "the plan is older than {} minutes", LASTS.as_secs() / 60),
@@ -78,7 +78,7 @@ impl fmt::Display for Over {
 
 impl Consent {
     /// The yes to these plans, which are printed now below this state.
-    pub(super) fn new(plans: Vec<Offer>, state: &State) -> Consent {
+    pub(super) fn new(plans: Vec<OfferedPlanJson>, state: &ClusterStateJson) -> Consent {
         Consent {
             left: plans,
             printed: Moment::of(state),
@@ -90,25 +90,25 @@ impl Consent {
     }
 
     /// Whether this plan was printed, with the same actions, and has not run yet.
-    pub(super) fn covers(&self, plan: &Offer) -> bool {
+    pub(super) fn covers(&self, plan: &OfferedPlanJson) -> bool {
         self.left.iter().any(|one| is_same(one, plan) && one.steps == plan.steps)
     }
 
-    pub(super) fn spend(&mut self, plan: &Offer) {
+    pub(super) fn spend(&mut self, plan: &OfferedPlanJson) {
         self.left.retain(|one| !is_same(one, plan));
     }
 
     /// Whether a covered plan is blocked only for a time that ends before the yes does.
-    pub(super) fn awaits(&self, plan: &Offer, state: &State) -> bool {
+    pub(super) fn awaits(&self, plan: &OfferedPlanJson, state: &ClusterStateJson) -> bool {
         let left = LASTS.saturating_sub(self.printed.ago(state));
-        let soon = |until: &Until| matches!(until, Until::Time { in_ms } if Duration::from_millis(*in_ms) < left);
-        self.covers(plan) && plan.holds.iter().all(|hold| soon(&hold.until))
+        let soon = |until: &UnblockConditionJson| matches!(until, UnblockConditionJson::Time { in_ms } if Duration::from_millis(*in_ms) < left);
+        self.covers(plan) && plan.blockers.iter().all(|hold| soon(&hold.until))
     }
 
     /// None: the yes still counts.
-    pub(super) fn over(&self, state: &State) -> Option<Over> {
+    pub(super) fn over(&self, state: &ClusterStateJson) -> Option<Over> {
         let pause = state.pauses.iter().find(|pause| !self.pauses.contains(pause));
-        let is_new = |root: &&Named| {
+        let is_new = |root: &&FindingKeyJson| {
             let unexplained = state.findings.iter().any(|one| one.key == **root && one.explained_by.is_empty());
             unexplained && !self.findings.contains(root) && !self.causes.contains(&root.finding)
         };
@@ -122,29 +122,29 @@ impl Consent {
 }
 
 /// The same playbook on the same node.
-pub(super) fn is_same(one: &Offer, other: &Offer) -> bool {
+pub(super) fn is_same(one: &OfferedPlanJson, other: &OfferedPlanJson) -> bool {
     (&one.playbook, &one.node) == (&other.playbook, &other.node)
 }
 
-pub(super) fn only_tells(plan: &Offer) -> bool {
+pub(super) fn only_tells(plan: &OfferedPlanJson) -> bool {
     plan.class == ActionClass::Harmless.name()
 }
 
 /// Whether the operator must give the node's name. A class that this version does not know needs it, too.
-fn by_name(typed: &Typed, plan: &Offer) -> bool {
+fn by_name(typed: &Typed, plan: &OfferedPlanJson) -> bool {
     let gentle = [ActionClass::Harmless, ActionClass::Service, ActionClass::Data];
     typed.pass_limits || gentle.iter().all(|class| class.name() != plan.class)
 }
 
 /// The other plans that a yes to the `first` covers. A node's name is a consent to one action.
-pub(super) fn further(typed: &Typed, first: &Offer, plans: &[Offer]) -> Vec<Offer> {
-    let plain = |plan: &Offer| !by_name(typed, plan) && !only_tells(plan);
+pub(super) fn further(typed: &Typed, first: &OfferedPlanJson, plans: &[OfferedPlanJson]) -> Vec<OfferedPlanJson> {
+    let plain = |plan: &OfferedPlanJson| !by_name(typed, plan) && !only_tells(plan);
     let goes_on = typed.converses() && typed.confirm.is_none() && plain(first);
-    plans.iter().filter(|plan| goes_on && plan.would && plain(plan) && !is_same(plan, first)).cloned().collect()
+    plans.iter().filter(|plan| goes_on && plan.would_run && plain(plan) && !is_same(plan, first)).cloned().collect()
 }
 
 /// The further plans, and the terms of the yes.
-pub(super) fn lines(further: &[Offer]) -> Vec<String> {
+pub(super) fn lines(further: &[OfferedPlanJson]) -> Vec<String> {
     let mut lines = Vec::new();
     for plan in further {
         lines.push(format!("THEN  {} on {}: {}", plan.playbook, plan.node, plan.steps.join(", ")));
@@ -159,7 +159,7 @@ pub(super) fn lines(further: &[Offer]) -> Vec<String> {
 
 impl Talk<'_> {
     /// The operator's consent to this plan and so many `more`, or the reason why there is none.
-    pub(super) async fn permitted(&self, plan: &Offer, more: usize) -> Result<(), String> {
+    pub(super) async fn permitted(&self, plan: &OfferedPlanJson, more: usize) -> Result<(), String> {
         let typed = self.typed;
         if let Some(node) = typed.confirm.as_ref().filter(|node| **node != plan.node) {
             return Err(format!("the plan is for {}, and --confirm names {node}", plan.node));
@@ -199,9 +199,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api::{self, Chain, Frame, Open};
+    use crate::api::{self, IncidentJson, OpenFindingJson, StateContext};
 
-    fn offer(playbook: &str, node: &str, class: &str) -> Offer {
+    fn offer(playbook: &str, node: &str, class: &str) -> OfferedPlanJson {
         let offer = json!({
             "playbook": playbook, "node": node, "called_for": null, "steps": ["restart"], "class": class, "would": true,
             "passed": [], "holds": [], "limits": "", "verify": "", "fingerprint": "",
@@ -219,16 +219,16 @@ mod tests {
     }
 
     /// A cluster with these roots, each on a node.
-    fn state(roots: &[(&str, &str)]) -> State {
-        let mut state = api::state(Frame::default(), None);
+    fn state(roots: &[(&str, &str)]) -> ClusterStateJson {
+        let mut state = api::build_cluster_state(StateContext::default(), None);
         for (finding, scope) in roots {
             let open =
                 json!({"finding": finding, "scope": scope, "layer": "", "since_ms": 0, "text": "", "explained_by": []});
-            let open: Open = serde_json::from_value(open).unwrap();
-            state.incidents.push(Chain {
+            let open: OpenFindingJson = serde_json::from_value(open).unwrap();
+            state.incidents.push(IncidentJson {
                 incident: String::new(),
                 root: open.key.clone(),
-                again: None,
+                recurrence: None,
                 findings: Vec::new(),
             });
             state.findings.push(open);
@@ -240,9 +240,9 @@ mod tests {
     fn a_wait_names_the_repair_that_needs_only_time() {
         let held = |node, lifted_by| {
             let hold = json!({"check": "when", "text": "", "lifts": "", "lifted_by": lifted_by});
-            Offer { holds: vec![serde_json::from_value(hold).unwrap()], ..offer("a", node, "service") }
+            OfferedPlanJson { blockers: vec![serde_json::from_value(hold).unwrap()], ..offer("a", node, "service") }
         };
-        let plans = [held("cp1", api::LiftedBy::Person), held("cp2", api::LiftedBy::Time)];
+        let plans = [held("cp1", api::UnblockCategory::Operator), held("cp2", api::UnblockCategory::Time)];
         assert_eq!(plan::waiting_for(&plans, true), "waiting until a may run on cp2; Ctrl-C ends this");
     }
 
@@ -270,7 +270,10 @@ mod tests {
         let printed = offer("restart-kubelet", "cp1", "service");
         let mut consent = Consent::new(vec![printed.clone()], &state(&[]));
         assert!(consent.covers(&printed) && !consent.covers(&offer("restart-kubelet", "cp2", "service")));
-        assert!(!consent.covers(&Offer { steps: vec!["reboot".to_owned()], ..printed.clone() }), "after a reload");
+        assert!(
+            !consent.covers(&OfferedPlanJson { steps: vec!["reboot".to_owned()], ..printed.clone() }),
+            "after a reload"
+        );
         consent.spend(&printed);
         assert!(!consent.covers(&printed));
     }
@@ -284,8 +287,11 @@ mod tests {
         assert_eq!(consent.over(&frozen), Some(Over::NewCause(frozen.findings[1].key.clone())));
         frozen.findings[1].explained_by = vec![frozen.findings[0].key.clone()];
         assert_eq!(consent.over(&frozen), None, "an effect");
-        assert_eq!(consent.over(&State { process: "other".to_owned(), ..before.clone() }), Some(Over::Restarted));
-        assert_eq!(consent.over(&State { as_of_ms: 1_799_000, ..before.clone() }), None);
-        assert_eq!(consent.over(&State { as_of_ms: 1_801_000, ..before }), Some(Over::Expired));
+        assert_eq!(
+            consent.over(&ClusterStateJson { process: "other".to_owned(), ..before.clone() }),
+            Some(Over::Restarted)
+        );
+        assert_eq!(consent.over(&ClusterStateJson { as_of_ms: 1_799_000, ..before.clone() }), None);
+        assert_eq!(consent.over(&ClusterStateJson { as_of_ms: 1_801_000, ..before }), Some(Over::Expired));
     }
 }

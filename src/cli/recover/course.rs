@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::consent::{self, Consent, Moment, is_same, only_tells};
 use super::{End, Found, LOOK_EVERY, Talk, asks, plan};
-use crate::api::{Level, Offer, Said, State};
+use crate::api::{ClusterStateJson, CommandOutcome, HealthLevel, OfferedPlanJson};
 use crate::cli::call::CallError;
 use crate::cli::{Exit, Output, wrapped};
 
@@ -17,9 +17,9 @@ const CHANGES_MAX: usize = 20;
 #[derive(Default)]
 struct Done {
     /// The plan that was chosen last.
-    plan: Option<Offer>,
+    plan: Option<OfferedPlanJson>,
     /// The plans that were started. None is offered twice.
-    started: Vec<Offer>,
+    started: Vec<OfferedPlanJson>,
     runs: Vec<String>,
     /// How the last run ended.
     last: Option<End>,
@@ -38,14 +38,14 @@ enum Ran {
     /// The run has ended; it worked or helped if the flag is set.
     Ended(End, bool),
     /// Nothing was started, and these are the plans now.
-    Changed(Vec<Offer>),
-    Held(End, Vec<Offer>),
+    Changed(Vec<OfferedPlanJson>),
+    Held(End, Vec<OfferedPlanJson>),
 }
 
 impl Done {
     /// The first plan that can run. A conversation prefers a repair to saving logs.
-    fn choose<'a>(&self, plans: &'a [Offer], converses: bool) -> Option<&'a Offer> {
-        let ready = plans.iter().filter(|plan| plan.would && !self.started.iter().any(|one| is_same(one, plan)));
+    fn choose<'a>(&self, plans: &'a [OfferedPlanJson], converses: bool) -> Option<&'a OfferedPlanJson> {
+        let ready = plans.iter().filter(|plan| plan.would_run && !self.started.iter().any(|one| is_same(one, plan)));
         ready.min_by_key(|plan| converses && only_tells(plan))
     }
 
@@ -96,7 +96,7 @@ impl Talk<'_> {
             wrapped(consent::lines(&covered).into_iter());
         }
         if self.typed.dry_run {
-            let Offer { playbook, node, .. } = &plan;
+            let OfferedPlanJson { playbook, node, .. } = &plan;
             let text = format!("every check passes: defib would run {playbook} on {node}. Nothing was changed");
             return Ok(Turn::End(End::new(Exit::Well, "would", text)));
         }
@@ -144,7 +144,7 @@ impl Talk<'_> {
             if let Some(over) = consent.over(state) {
                 return Ok(Turn::End(done.stop(Exit::Held, "held", &over.to_string())));
             }
-            let next = found.plans.iter().find(|plan| plan.would && consent.covers(plan));
+            let next = found.plans.iter().find(|plan| plan.would_run && consent.covers(plan));
             if let Some(plan) = next.filter(|_| state.run.is_none() && done.changes < CHANGES_MAX) {
                 done.plan = Some(plan.clone());
                 match self.run(plan, state, done).await? {
@@ -157,9 +157,9 @@ impl Talk<'_> {
                 }
                 continue;
             }
-            let awaited = found.plans.iter().find(|plan| !plan.would && consent.awaits(plan, state));
+            let awaited = found.plans.iter().find(|plan| !plan.would_run && consent.awaits(plan, state));
             let busy = awaited.is_some() || state.run.is_some();
-            if !busy && matches!(state.headline.state, Level::Well | Level::Risk) {
+            if !busy && matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk) {
                 return Ok(Turn::End(done.last.take().unwrap_or_else(|| plan::nothing(state, &[]))));
             }
             let other = done.choose(&found.plans, true).filter(|plan| !only_tells(plan) && !consent.covers(plan));
@@ -183,25 +183,29 @@ impl Talk<'_> {
     }
 
     /// Asks the daemon for one run, and follows it. The daemon judges it with every guard.
-    async fn run(&self, plan: &Offer, state: &State, done: &mut Done) -> Result<Ran, CallError> {
+    async fn run(&self, plan: &OfferedPlanJson, state: &ClusterStateJson, done: &mut Done) -> Result<Ran, CallError> {
         let after = self.revision().await;
         self.asked_for.set(true);
         let answer = self.caller.command("recover", &self.asked(Some(plan), false)).await?;
-        let (exit, result) = match answer.answer {
-            Said::Started => {
+        let (exit, result) = match answer.outcome {
+            CommandOutcome::Started => {
                 let run = answer.run.unwrap_or_default();
                 let (end, helped) = self.follow(&run, after, &state.process).await;
                 done.started.push(plan.clone());
                 done.runs.push(run);
                 return Ok(Ran::Ended(end, helped));
             }
-            Said::Changed => {
+            CommandOutcome::PlanChanged => {
                 self.asked_for.set(!done.runs.is_empty());
                 return Ok(Ran::Changed(answer.plans));
             }
-            Said::Unknown => return Ok(Ran::Ended(End::new(Exit::CannotTell, "cannot-tell", answer.text), false)),
-            Said::Held | Said::Refused => (Exit::Held, "held"),
-            Said::Nothing | Said::Done | Said::Preview => (Exit::Well, "nothing-to-do"),
+            CommandOutcome::Unknown => {
+                return Ok(Ran::Ended(End::new(Exit::CannotTell, "cannot-tell", answer.text), false));
+            }
+            CommandOutcome::Blocked | CommandOutcome::Refused => (Exit::Held, "held"),
+            CommandOutcome::NothingToDo | CommandOutcome::Done | CommandOutcome::Preview => {
+                (Exit::Well, "nothing-to-do")
+            }
         };
         Ok(Ran::Held(End::new(exit, result, answer.text), answer.plans))
     }
@@ -210,18 +214,18 @@ impl Talk<'_> {
 impl End {
     /// The same with the cluster as it is now. After a conversation its state decides. After one action, a run that
     /// ended its own finding has not ended an outage that goes on.
-    fn with_cluster(self, after: Option<State>, conversation: bool) -> End {
+    fn with_cluster(self, after: Option<ClusterStateJson>, conversation: bool) -> End {
         let level = after.as_ref().map(|after| after.headline.state);
         let (exit, result) = match level {
             _ if self.exit == Exit::CannotTell => (self.exit, self.result),
-            Some(Level::Well | Level::Risk) if conversation => (Exit::Well, "recovered"),
-            Some(Level::Unknown) | None if conversation => (Exit::CannotTell, "cannot-tell"),
+            Some(HealthLevel::Healthy | HealthLevel::Risk) if conversation => (Exit::Well, "recovered"),
+            Some(HealthLevel::Unknown) | None if conversation => (Exit::CannotTell, "cannot-tell"),
             Some(level) if conversation => (Exit::at(level, false), "not-recovered"),
-            Some(Level::Outage) if self.result == "recovered" => (Exit::Unhealthy, "not-recovered"),
-            Some(Level::Outage) if self.exit == Exit::Well => (Exit::Unhealthy, self.result),
+            Some(HealthLevel::Outage) if self.result == "recovered" => (Exit::Unhealthy, "not-recovered"),
+            Some(HealthLevel::Outage) if self.exit == Exit::Well => (Exit::Unhealthy, self.result),
             _ => (self.exit, self.result),
         };
-        let goes_on = if level == Some(Level::Outage) { ". The outage goes on" } else { "" };
+        let goes_on = if level == Some(HealthLevel::Outage) { ". The outage goes on" } else { "" };
         End { exit, result, text: self.text + goes_on, after: after.map(Box::new) }
     }
 }
@@ -229,22 +233,22 @@ impl End {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{self, Frame};
+    use crate::api::{self, StateContext};
 
     #[test]
     fn a_run_that_worked_ends_with_1_while_the_outage_goes_on_and_a_conversation_with_the_state() {
         let ended = |level, conversation| {
-            let mut after = api::state(Frame::default(), None);
+            let mut after = api::build_cluster_state(StateContext::default(), None);
             after.headline.state = level;
             let end = End::new(Exit::Well, "recovered", "gone").with_cluster(Some(after), conversation);
             (end.exit, end.result)
         };
         for conversation in [false, true] {
-            assert_eq!(ended(Level::Well, conversation), (Exit::Well, "recovered"));
-            assert_eq!(ended(Level::Outage, conversation), (Exit::Unhealthy, "not-recovered"));
+            assert_eq!(ended(HealthLevel::Healthy, conversation), (Exit::Well, "recovered"));
+            assert_eq!(ended(HealthLevel::Outage, conversation), (Exit::Unhealthy, "not-recovered"));
         }
-        assert_eq!(ended(Level::Degraded, false), (Exit::Well, "recovered"));
-        assert_eq!(ended(Level::Degraded, true), (Exit::Degraded, "not-recovered"));
-        assert_eq!(ended(Level::Unknown, true), (Exit::CannotTell, "cannot-tell"));
+        assert_eq!(ended(HealthLevel::Degraded, false), (Exit::Well, "recovered"));
+        assert_eq!(ended(HealthLevel::Degraded, true), (Exit::Degraded, "not-recovered"));
+        assert_eq!(ended(HealthLevel::Unknown, true), (Exit::CannotTell, "cannot-tell"));
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use defib_engine::record::RunOutcome;
 
 use super::{End, LOOK_EVERY, Talk};
-use crate::api::{Offer, Record};
+use crate::api::{EventRecordJson, OfferedPlanJson};
 use crate::cli::call::CallError;
 use crate::cli::{Exit, Output, sentence};
 use crate::journal::{IntentOutcome, JournalReader, RecordBody};
@@ -24,7 +24,7 @@ const RUN_WITHIN: Duration = Duration::from_secs(30 * 60);
 impl Talk<'_> {
     /// The number of the newest record; 0 if it is unknown.
     pub(super) async fn revision(&self) -> u64 {
-        let told: Result<Vec<Record>, CallError> = self.caller.get("history").await;
+        let told: Result<Vec<EventRecordJson>, CallError> = self.caller.get("history").await;
         told.ok().and_then(|told| told.last().map(|last| last.revision)).unwrap_or(0)
     }
 
@@ -36,7 +36,7 @@ impl Talk<'_> {
             // The state must be read first: once a run is missing in it, the run's last record is available.
             let looked = async {
                 let state = self.state().await?;
-                let told: Vec<Record> = self.caller.get(&format!("history?after={after}")).await?;
+                let told: Vec<EventRecordJson> = self.caller.get(&format!("history?after={after}")).await?;
                 Ok::<_, CallError>((state, told))
             };
             let (state, told) = match looked.await {
@@ -79,11 +79,11 @@ impl Talk<'_> {
     }
 
     /// Prints a record of the run. Returns the result if the record is the run's end.
-    fn heard(&self, run: &str, record: &Record) -> Option<End> {
+    fn heard(&self, run: &str, record: &EventRecordJson) -> Option<End> {
         if record.cluster != self.cluster || record.body.run() != Some(run) {
             return None;
         }
-        if let Some(line) = line::of(&record.body) {
+        if let Some(line) = line::from_body(&record.body) {
             self.tell(&format!("{} {line}", wall_clock::format_time(record.at_ms)));
         }
         let RecordBody::Run(ended) = &record.body else { return None };
@@ -109,7 +109,7 @@ impl Talk<'_> {
     /// The run disappeared without a record: a check failed on fresh probes, so nothing was done.
     async fn withdrawn(&self, run: &str) -> End {
         let why = match self.look().await {
-            Ok(found) => found.plans.iter().find(|plan| !plan.would).map(why),
+            Ok(found) => found.plans.iter().find(|plan| !plan.would_run).map(why),
             Err(_) => None,
         };
         let why = why.unwrap_or_else(|| "a check no longer passed on fresh probes".to_owned());
@@ -145,8 +145,8 @@ fn remembered(journal: &Path, cluster: &str, run: &str) -> End {
     })
 }
 
-fn why(plan: &Offer) -> String {
-    let holds: Vec<_> = plan.holds.iter().map(|hold| format!("{}: {}", hold.check, hold.text)).collect();
+fn why(plan: &OfferedPlanJson) -> String {
+    let holds: Vec<_> = plan.blockers.iter().map(|hold| format!("{}: {}", hold.check, hold.text)).collect();
     holds.join("; ")
 }
 

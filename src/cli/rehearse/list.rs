@@ -67,9 +67,9 @@ pub(super) fn main(output: Output) -> Exit {
     if output == Output::Json {
         let row = |(looks, story): &(Looks, Story)| json!({"story": story.name, "about": story.about, "looks": looks});
         let rows: Vec<_> = stories.iter().map(row).collect();
-        return out_json(&json!({"version": crate::api::VERSION, "model": true, "stories": rows}));
+        return out_json(&json!({"version": crate::api::API_VERSION, "model": true, "stories": rows}));
     }
-    out(crate::api::MODEL);
+    out(crate::api::SIMULATION_NOTICE);
     // A program that reads the list gets one line for each story.
     if !std::io::stdout().is_terminal() {
         stories

@@ -9,11 +9,11 @@ use defib_engine::time::UnixMs;
 use serde::Serialize;
 
 use super::Exit;
-use crate::api::{Headline, Level};
+use crate::api::{ClusterHeadline, HealthLevel};
 use crate::daemon::rehearsal::{End, Played, since_first_cue};
 use crate::journal::body::{ConditionChange, IncidentBody, OutcomeBody};
 use crate::journal::{NewRecord, RecordBody};
-use crate::report::{COLUMNS, is_behind, titled, typed, wrap};
+use crate::report::{COLUMNS, finding_title, is_underlying_cause, with_invocation, wrap};
 use defib_model::story::Story;
 
 /// Times are milliseconds since the first fault, unless they say otherwise.
@@ -78,7 +78,7 @@ pub(super) struct Verdict {
     #[serde(skip)]
     counted_from_the_end: bool,
     /// The state of the cluster at the end, in defib's words; null: the rehearsal was interrupted.
-    now: Option<Headline>,
+    now: Option<ClusterHeadline>,
     /// How to prevent a repetition; null: nothing was wrong before.
     prevention: Option<String>,
     /// The same under its old name, for programs that still read it.
@@ -251,15 +251,16 @@ impl Verdict {
         rows.extend(self.service());
         if let Some(now) = &self.now {
             rows.push(("now", format!("{}: {}", now.state.title().to_uppercase(), now.sentence)));
-            if now.state != Level::Well {
-                rows.push(("defib now", now.doing.clone()));
+            if now.state != HealthLevel::Healthy {
+                rows.push(("defib now", now.activity.clone()));
             }
         }
         let prevention = self.prevention.as_ref().map(|step| format!("Against the cause: {step}"));
         // What keeps the outage from returning matters more than a risk that is left.
-        let left = self.now.as_ref().filter(|now| prevention.is_none() || now.state.urgency() > Level::Risk.urgency());
-        let next = left.and_then(|now| now.next.first().cloned());
-        rows.extend(next.into_iter().chain(prevention).map(|step| ("you", typed(&step, defib))));
+        let left =
+            self.now.as_ref().filter(|now| prevention.is_none() || now.state.urgency() > HealthLevel::Risk.urgency());
+        let next = left.and_then(|now| now.next_steps.first().cloned());
+        rows.extend(next.into_iter().chain(prevention).map(|step| ("you", with_invocation(&step, defib))));
         let rows = rows.iter().flat_map(|(label, text)| wrap(&format!("  {label:<12}{text}"), 14, COLUMNS));
         let last = wrap(&format!("MODEL  {}", self.sentence()), 7, COLUMNS);
         [String::new()].into_iter().chain(rows).chain([String::new()]).chain(last).collect()
@@ -273,7 +274,7 @@ impl Verdict {
             self.about.contains(&root.finding.as_str()) && !outage
         };
         let first = self.roots.first();
-        let behind = |root: &&Root| first.is_some_and(|first| is_behind(&root.finding, &first.finding));
+        let behind = |root: &&Root| first.is_some_and(|first| is_underlying_cause(&root.finding, &first.finding));
         self.roots.iter().find(cause).or_else(|| self.roots.iter().find(behind)).or(first)
     }
 
@@ -288,7 +289,7 @@ impl Verdict {
             };
         };
         let nodes: Vec<&str> = self.nodes.get(finding).into_iter().flatten().map(String::as_str).collect();
-        titled(finding, &nodes)
+        finding_title(finding, &nodes)
     }
 
     /// When the API worked again, and how long it failed.
@@ -339,7 +340,7 @@ impl Verdict {
                     0 => "; defib did nothing".to_owned(),
                     many => format!("; defib took {}", count(many, "action")),
                 };
-                let well = |now: &Headline| matches!(now.state, Level::Well | Level::Risk);
+                let well = |now: &ClusterHeadline| matches!(now.state, HealthLevel::Healthy | HealthLevel::Risk);
                 let ill = if self.now.as_ref().is_none_or(well) { "" } else { ". The cluster is not well yet" };
                 format!("the API is back{did}{ill}")
             }
@@ -436,7 +437,7 @@ mod tests {
         assert_eq!((verdict.ratio, verdict.away_ms, verdict.actions.len()), (Some(10.0), 354_000, 1));
         assert_eq!(verdict.roots[0].after_ms, 3_000);
         let text = verdict.lines("defib").join(" ").split_whitespace().collect::<Vec<_>>().join(" ");
-        let cause = format!("cause {} defib ran", titled("vip-lost", &[]));
+        let cause = format!("cause {} defib ran", finding_title("vip-lost", &[]));
         assert!(text.contains("(10.0 times as long)") && text.contains(&cause), "{text}");
     }
 

@@ -10,7 +10,7 @@ use ratatui_core::style::{Color, Modifier, Style};
 use ratatui_core::text::Span;
 
 use super::watch::Sample;
-use crate::api::Level;
+use crate::api::HealthLevel;
 use crate::report::wrap;
 use crate::sanitize::escape_invisible;
 
@@ -42,25 +42,25 @@ pub(super) fn line(text: impl AsRef<str>, style: Style) -> Line {
     Line::from(span(text, style))
 }
 
-pub(super) fn colour(level: Level) -> Style {
+pub(super) fn colour(level: HealthLevel) -> Style {
     PLAIN.fg(match level {
-        Level::Well => Color::Green,
-        Level::Unknown => Color::Cyan,
-        Level::Risk | Level::Degraded => Color::Yellow,
-        Level::Outage => Color::Red,
+        HealthLevel::Healthy => Color::Green,
+        HealthLevel::Unknown => Color::Cyan,
+        HealthLevel::Risk | HealthLevel::Degraded => Color::Yellow,
+        HealthLevel::Outage => Color::Red,
     })
 }
 
 /// The level whose sign is the first word of the text.
-pub(super) fn level_of(text: &str) -> Option<Level> {
-    Level::ALL.into_iter().find(|level| text.split_whitespace().next() == Some(level.sign()))
+pub(super) fn level_of(text: &str) -> Option<HealthLevel> {
+    HealthLevel::ALL.into_iter().find(|level| text.split_whitespace().next() == Some(level.symbol()))
 }
 
 /// A text in the colour of its sign. Of what is healthy, only the sign has a colour.
 pub(super) fn signed(text: &str) -> Line {
     match (level_of(text), text.split_once(' ')) {
-        (Some(Level::Well), Some((sign, rest))) => {
-            Line::from(vec![span(format!("{sign} "), colour(Level::Well)), span(rest, PLAIN)])
+        (Some(HealthLevel::Healthy), Some((sign, rest))) => {
+            Line::from(vec![span(format!("{sign} "), colour(HealthLevel::Healthy)), span(rest, PLAIN)])
         }
         (Some(level), _) => line(text, colour(level)),
         (None, _) => line(text, DIM),
@@ -140,7 +140,7 @@ pub(super) fn sparkline(samples: &VecDeque<Sample>, width: usize, rows: usize) -
     let bar = |sample: &Sample, row: usize| {
         let Some(ms) = sample.ms else { return span(if row == 0 { "·" } else { " " }, DIM) };
         let eighths = ((ms.max(1.0).log10() / DECADES * (rows * 8) as f64).ceil() as usize).clamp(1, rows * 8 - 1);
-        let style = if sample.level >= Level::Risk { colour(sample.level) } else { PLAIN };
+        let style = if sample.level >= HealthLevel::Risk { colour(sample.level) } else { PLAIN };
         span(BARS[eighths.saturating_sub(row * 8).min(8)], style)
     };
     let blanks = span(" ".repeat(width.saturating_sub(samples.len())), PLAIN);

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use super::call::{CallError, Caller};
 use super::{Exit, again, error_line, known, runtime, said};
-use crate::api::{Record, State};
+use crate::api::{ClusterStateJson, EventRecordJson};
 use crate::config::Config;
 use crate::daemon::signalled;
 use keys::Key;
@@ -102,20 +102,20 @@ async fn show(mut screen: Screen, config: &Config) -> io::Result<()> {
 }
 
 /// The daemon's states, and its records since the last answer.
-type Heard = Result<(Vec<State>, Vec<Record>), CallError>;
+type Heard = Result<(Vec<ClusterStateJson>, Vec<EventRecordJson>), CallError>;
 
 /// Asks the daemon for its states and its new records, one question at a time.
 async fn ask(caller: Caller, tell: mpsc::Sender<Heard>) {
     let (mut process, mut after) = (String::new(), 0);
     loop {
         let began = Instant::now();
-        let mut answer = caller.get::<Vec<State>>("status").await.map(|states| (states, Vec::new()));
+        let mut answer = caller.get::<Vec<ClusterStateJson>>("status").await.map(|states| (states, Vec::new()));
         if let Ok((states, records)) = &mut answer {
             // A new process counts its records from the start.
             if let Some(first) = states.first().filter(|first| first.process != process) {
                 (process, after) = (first.process.clone(), 0);
             }
-            *records = caller.get::<Vec<Record>>(&format!("history?after={after}")).await.unwrap_or_default();
+            *records = caller.get::<Vec<EventRecordJson>>(&format!("history?after={after}")).await.unwrap_or_default();
             after = records.last().map_or(after, |last| last.revision);
         }
         let took = began.elapsed();

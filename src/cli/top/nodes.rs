@@ -5,7 +5,7 @@ use defib_engine::finding::StackLayer;
 
 use super::draw::{BOLD, DIM, Line, PLAIN, beside, boxed, fit, joined, length, line, signed, sparkline};
 use super::watch::{PLOTTED, Watch};
-use crate::api::{Figures, State};
+use crate::api::{ClusterStateJson, NodeMetricsJson};
 
 /// The columns of a value beside its sparkline, with a blank before it.
 const VALUE: usize = 6;
@@ -17,7 +17,7 @@ const LAYER_MIN: usize = 11;
 const NAME_MAX: usize = 16;
 
 /// A figure as text; none if it is unknown.
-type Figure = fn(&Figures) -> Option<String>;
+type Figure = fn(&NodeMetricsJson) -> Option<String>;
 
 /// The figures beside the layers, as far as there is room.
 const FIGURES: [(&str, Figure); 6] = [
@@ -36,7 +36,7 @@ struct Column {
 }
 
 impl Column {
-    fn of(state: &State, title: &'static str, at_least: usize, cell: impl Fn(&str) -> Line) -> Column {
+    fn of(state: &ClusterStateJson, title: &'static str, at_least: usize, cell: impl Fn(&str) -> Line) -> Column {
         let cells: Vec<Line> = state.nodes.iter().map(|node| cell(node)).collect();
         let width = cells.iter().map(Line::width).chain([title.len(), at_least]).max().unwrap_or(0);
         Column { title, cells, width }
@@ -49,7 +49,7 @@ fn used(columns: &[Column]) -> usize {
 
 /// The table of nodes and layers, with the VIP and the quorum in its lower edge. `courses`: with sparklines; otherwise
 /// with other figures.
-pub(super) fn table(watch: &Watch, state: &State, courses: bool, width: usize) -> Vec<Line> {
+pub(super) fn table(watch: &Watch, state: &ClusterStateJson, courses: bool, width: usize) -> Vec<Line> {
     let inner = width.saturating_sub(3);
     let mut columns = vec![Column::of(state, "node", 0, |node| line(node, BOLD))];
     let layer = |layer: StackLayer| {
@@ -72,9 +72,9 @@ pub(super) fn table(watch: &Watch, state: &State, courses: bool, width: usize) -
         }
     }
     for (title, figure) in
-        FIGURES.into_iter().filter(|(_, figure)| state.figures.values().any(|of| figure(of).is_some()))
+        FIGURES.into_iter().filter(|(_, figure)| state.metrics.values().any(|of| figure(of).is_some()))
     {
-        let value = |node: &str| state.figures.get(node).and_then(figure).unwrap_or_else(|| "?".to_owned());
+        let value = |node: &str| state.metrics.get(node).and_then(figure).unwrap_or_else(|| "?".to_owned());
         let column = Column::of(state, title, title.len() + 1, |node| line(value(node), PLAIN));
         if used(&columns) + column.width < inner {
             columns.push(column);
@@ -94,18 +94,24 @@ pub(super) fn table(watch: &Watch, state: &State, courses: bool, width: usize) -
 }
 
 /// What belongs to no single node.
-fn shared(state: &State) -> Line {
+fn shared(state: &ClusterStateJson) -> Line {
     let vip = match &state.vip {
         Some(_) => state.cell(StackLayer::Vip, "cluster").to_string(),
         None => "- none is configured".to_owned(),
     };
-    let lost = state.findings.iter().any(|one| one.key.finding == diagnosis::ETCD_QUORUM_LOST && !one.passing);
+    let lost = state.findings.iter().any(|one| one.key.finding == diagnosis::ETCD_QUORUM_LOST && !one.flapping);
     let quorum = lost.then(|| [line(" ── ", DIM), line("quorum ", BOLD), signed("✗ lost")]);
     joined([line("VIP ", BOLD), signed(&vip)].into_iter().chain(quorum.into_iter().flatten()))
 }
 
 /// One of [`PLOTTED`] on one node: its sparkline, and its newest value beside the lowest row.
-fn course(watch: &Watch, (state, node): (&State, &str), number: usize, width: usize, rows: usize) -> Vec<Line> {
+fn course(
+    watch: &Watch,
+    (state, node): (&ClusterStateJson, &str),
+    number: usize,
+    width: usize,
+    rows: usize,
+) -> Vec<Line> {
     let Some(samples) = watch.courses(state, node).map(|courses| &courses[number]) else { return Vec::new() };
     let value = line(format!("{:>VALUE$}", length(samples.back().and_then(|newest| newest.ms))), PLAIN);
     let width = width.saturating_sub(VALUE);
@@ -117,7 +123,7 @@ fn lowest(line: Line, rows: usize) -> Vec<Line> {
 }
 
 /// A box for each of [`PLOTTED`], side by side, with so many `rows` for each node.
-pub(super) fn graphs(watch: &Watch, state: &State, rows: usize, width: usize) -> Vec<Line> {
+pub(super) fn graphs(watch: &Watch, state: &ClusterStateJson, rows: usize, width: usize) -> Vec<Line> {
     let names = state.nodes.iter().map(|node| node.chars().count()).max().unwrap_or(0).min(NAME_MAX).min(width / 8) + 1;
     let graph = |number: usize, width: usize| {
         let of_node = |node: &String| {

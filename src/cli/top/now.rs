@@ -11,9 +11,9 @@ use super::draw::{
 };
 use super::nodes;
 use super::watch::{Event, Watch};
-use crate::api::{Headline, Level, Limit, State};
+use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel, RunLimitJson};
 use crate::cli::recover::plan::notices;
-use crate::report::typed;
+use crate::report::with_invocation;
 use crate::wall_clock;
 
 /// The cause and the steps keep at least so many rows. With fewer, everything scrolls together.
@@ -39,7 +39,7 @@ pub(super) struct Parts {
 /// One cluster at one moment.
 pub(super) struct Scene<'a> {
     pub(super) watch: &'a Watch,
-    pub(super) state: &'a State,
+    pub(super) state: &'a ClusterStateJson,
     /// How to call this program again.
     pub(super) defib: &'a str,
     pub(super) now: Instant,
@@ -72,28 +72,39 @@ impl Scene<'_> {
     fn banner(&self) -> Vec<Line> {
         let (level, title, sentence) = self.state.headline.summary();
         let lasts = self.watch.lasts(self.state, self.now);
-        let urgent = level.urgency() >= Level::Degraded.urgency() && self.width >= 72;
+        let urgent = level.urgency() >= HealthLevel::Degraded.urgency() && self.width >= 72;
         let digits =
             lasts.filter(|lasts| urgent && *lasts < LARGE_BELOW).map(|lasts| large(&clock(lasts), colour(level)));
         let digits = digits.unwrap_or_default();
         let width = self.width - digits.first().map_or(0, Line::width);
         let first = joined([
             line(" ", PLAIN),
-            line(format!(" {} {} ", level.sign(), title.to_uppercase()), BADGE.patch(colour(level))),
+            line(format!(" {} {} ", level.symbol(), title.to_uppercase()), BADGE.patch(colour(level))),
             line(format!(" {}", self.state.cluster), BOLD),
             line(lasts.map_or_else(String::new, |lasts| format!(" for {}", whole(lasts))), BOLD),
         ]);
-        let sentence = prose(&typed(sentence, self.defib), if urgent { BOLD } else { PLAIN }, width - 1);
+        let sentence = prose(&with_invocation(sentence, self.defib), if urgent { BOLD } else { PLAIN }, width - 1);
         beside([vec![first], beside(Vec::new(), 1, sentence)].concat(), width, digits)
     }
 
     fn labelled(&self, label: &str, text: &str) -> Vec<Line> {
-        labelled(label, &typed(text, self.defib), PLAIN, self.width)
+        labelled(label, &with_invocation(text, self.defib), PLAIN, self.width)
     }
 
     /// Who is affected, the cause, and right below it the steps.
     fn text(&self) -> Vec<Line> {
-        let Headline { state, affected, cause, sure, changed, also, next, owner, runbook, .. } = &self.state.headline;
+        let ClusterHeadline {
+            state,
+            affected,
+            cause,
+            confidence: sure,
+            recent_changes: changed,
+            other_problems: also,
+            next_steps: next,
+            owner,
+            runbook,
+            ..
+        } = &self.state.headline;
         let mut lines = Vec::new();
         lines.extend(affected.iter().flat_map(|text| self.labelled("who", text)));
         let sure = sure.as_ref().map_or_else(String::new, |sure| format!("({sure}) "));
@@ -103,11 +114,17 @@ impl Scene<'_> {
                 line(if number == 0 { " you " } else { "     " }, DIM),
                 line(format!("{:>2}.", number + 1), BOLD),
             ]);
-            lines.extend(beside(vec![label], TEXT_AT, prose(&typed(step, self.defib), PLAIN, self.width - TEXT_AT)));
+            lines.extend(beside(
+                vec![label],
+                TEXT_AT,
+                prose(&with_invocation(step, self.defib), PLAIN, self.width - TEXT_AT),
+            ));
         }
         lines.extend(also.iter().flat_map(|text| self.labelled("also", text)));
         lines.extend(changed.iter().flat_map(|text| self.labelled("changed", text)));
-        for (label, text) in [("owner", owner), ("runbook", runbook)].into_iter().filter(|_| *state != Level::Well) {
+        for (label, text) in
+            [("owner", owner), ("runbook", runbook)].into_iter().filter(|_| *state != HealthLevel::Healthy)
+        {
             lines.extend(text.iter().flat_map(|text| self.labelled(label, text)));
         }
         lines
@@ -115,11 +132,13 @@ impl Scene<'_> {
 
     /// What defib does next, what holds it back, and the limit that is nearest.
     fn doing(&self) -> Vec<Line> {
-        let mut lines = self.labelled("defib", &self.state.headline.doing);
+        let mut lines = self.labelled("defib", &self.state.headline.activity);
         // A proposal is shown once.
-        let proposal = self.state.proposal.clone().filter(|one| !self.state.headline.doing.contains(&one.approved_by));
-        for notice in notices(&State { proposal, ..self.state.clone() }) {
-            let notice = prose(&typed(notice.trim_start(), self.defib), colour(Level::Risk), self.width - 1);
+        let proposal =
+            self.state.proposal.clone().filter(|one| !self.state.headline.activity.contains(&one.approve_command));
+        for notice in notices(&ClusterStateJson { proposal, ..self.state.clone() }) {
+            let notice =
+                prose(&with_invocation(notice.trim_start(), self.defib), colour(HealthLevel::Risk), self.width - 1);
             lines.extend(beside(Vec::new(), 1, notice));
         }
         let limits = self.limits();
@@ -132,8 +151,9 @@ impl Scene<'_> {
 
     /// A gauge for each limit with runs in it, the fullest first.
     pub(super) fn limits(&self) -> Vec<Line> {
-        let mut used: Vec<&Limit> = self.state.limits.iter().filter(|one| one.used > 0 || one.exhausted).collect();
-        used.sort_by_key(|one| Reverse((one.exhausted, u64::from(one.used) * 100 / u64::from(one.of.max(1)))));
+        let mut used: Vec<&RunLimitJson> =
+            self.state.limits.iter().filter(|one| one.used > 0 || one.exhausted).collect();
+        used.sort_by_key(|one| Reverse((one.exhausted, u64::from(one.used) * 100 / u64::from(one.max_runs.max(1)))));
         used.into_iter().map(gauge).collect()
     }
 
@@ -172,9 +192,9 @@ pub(super) fn whole(lasts: Duration) -> String {
 }
 
 /// `■■□□ restart-kubelet cp1 1 of 2 in 1h`.
-fn gauge(limit: &Limit) -> Line {
+fn gauge(limit: &RunLimitJson) -> Line {
     const CELLS: u32 = 4;
-    let Limit { playbook, scope, used, of, window_s, room_in_ms, exhausted } = limit;
+    let RunLimitJson { playbook, scope, used, max_runs: of, window_s, room_in_ms, exhausted } = limit;
     let full = *exhausted || used >= of;
     let filled = if full { CELLS } else { (used.saturating_mul(CELLS) / of).max(1) };
     let bar: String = (0..CELLS).map(|cell| if cell < filled { '■' } else { '□' }).collect();
@@ -184,7 +204,7 @@ fn gauge(limit: &Limit) -> Line {
         None => format!("{used} of {of} in {}", HumanDuration(Duration::from_secs(*window_s))),
     };
     joined([
-        line(bar, if full { colour(Level::Risk) } else { PLAIN }),
+        line(bar, if full { colour(HealthLevel::Risk) } else { PLAIN }),
         line(format!(" {playbook} {scope}: {rest}"), PLAIN),
     ])
 }

@@ -9,9 +9,9 @@ use super::draw::{BADGE, BOLD, DIM, Line, PLAIN, beside, between, colour, fit, j
 use super::keys::Key;
 use super::now::{Parts, Scene, stamp, whole};
 use super::watch::{Event, Watch};
-use crate::api::{Level, State};
+use crate::api::{ClusterStateJson, HealthLevel};
 use crate::cli::recover::plan::notices;
-use crate::report::{picture, typed};
+use crate::report::{status_screen, with_invocation};
 use crate::wall_clock;
 
 /// On a smaller screen only the states are shown.
@@ -109,14 +109,14 @@ impl Screen {
         let (state, trouble) = (watch.states.get(self.chosen(watch)), watch.trouble(now));
         if width < SMALLEST.0 || height < SMALLEST.1 {
             let stale = trouble.map(|_| line("STALE", BADGE.fg(Color::Red)));
-            let model = state.filter(|state| state.model).map(|_| line("MODEL", BADGE));
+            let model = state.filter(|state| state.simulated).map(|_| line("MODEL", BADGE));
             let states =
                 watch.states.iter().map(|state| joined([title(state), line(format!(" {}", state.cluster), BOLD)]));
             return stale.into_iter().chain(model).chain(states).chain([line("too small; q quits", DIM)]).collect();
         }
         let mut lines = vec![head(watch, state, now, width)];
         if let Some(why) = &trouble {
-            lines.extend(beside(Vec::new(), 1, prose(&typed(why, &self.defib), BOLD, width - 1)));
+            lines.extend(beside(Vec::new(), 1, prose(&with_invocation(why, &self.defib), BOLD, width - 1)));
         }
         let rows = (height - 1).saturating_sub(lines.len());
         let parts = self.parts(watch, state, now, (width, rows));
@@ -131,7 +131,13 @@ impl Screen {
         lines
     }
 
-    fn parts(&mut self, watch: &Watch, state: Option<&State>, now: Instant, (width, rows): (usize, usize)) -> Parts {
+    fn parts(
+        &mut self,
+        watch: &Watch,
+        state: Option<&ClusterStateJson>,
+        now: Instant,
+        (width, rows): (usize, usize),
+    ) -> Parts {
         let scene = state.map(|state| Scene { watch, state, defib: &self.defib, now, width });
         let middle = match (self.view, scene) {
             (View::Help, _) => {
@@ -139,7 +145,7 @@ impl Screen {
                     beside(
                         vec![line(format!(" {keys}"), BOLD)],
                         12,
-                        prose(&typed(text, &self.defib), PLAIN, width - 12),
+                        prose(&with_invocation(text, &self.defib), PLAIN, width - 12),
                     )
                 };
                 HELP.iter().flat_map(row).collect()
@@ -189,14 +195,14 @@ impl Screen {
 }
 
 /// `✗ Outage`.
-fn title(state: &State) -> Line {
+fn title(state: &ClusterStateJson) -> Line {
     let (level, title, _) = state.headline.summary();
-    signed(&format!("{} {title}", level.sign()))
+    signed(&format!("{} {title}", level.symbol()))
 }
 
 /// The first line: the mode, the clusters at a glance, and whether the screen is live.
-fn head(watch: &Watch, state: Option<&State>, now: Instant, width: usize) -> Line {
-    let model = state.filter(|state| state.model).map(|_| " MODEL: nothing here is real ");
+fn head(watch: &Watch, state: Option<&ClusterStateJson>, now: Instant, width: usize) -> Line {
+    let model = state.filter(|state| state.simulated).map(|_| " MODEL: nothing here is real ");
     let state = match (state, watch.trouble(now), watch.age(now)) {
         (Some(state), None, _) => state,
         (_, _, Some(age)) => {
@@ -208,13 +214,13 @@ fn head(watch: &Watch, state: Option<&State>, now: Instant, width: usize) -> Lin
     let mut left = vec![line(" defib ", BOLD)];
     left.extend(model.map(|text| line(text, BADGE.fg(Color::Magenta))));
     left.push(line(format!(" mode {} ", state.mode), DIM));
-    for level in Level::ALL.into_iter().rev().filter(|_| watch.states.len() > 1) {
+    for level in HealthLevel::ALL.into_iter().rev().filter(|_| watch.states.len() > 1) {
         let many = watch.states.iter().filter(|state| state.headline.state == level).count();
-        let text = format!("{} {many} {}", level.sign(), level.title().to_lowercase());
+        let text = format!("{} {many} {}", level.symbol(), level.title().to_lowercase());
         left.extend((many > 0).then(|| joined([line(" ", PLAIN), signed(&text), line(" ", PLAIN)])));
     }
     let live = [
-        line(" ● ", colour(Level::Well)),
+        line(" ● ", colour(HealthLevel::Healthy)),
         line(format!("live {} ", wall_clock::format_time(watch.time_ms(state, now))), DIM),
     ];
     between(joined(left), joined(live), width)
@@ -230,7 +236,7 @@ fn findings(scene: &Scene<'_>) -> Vec<Line> {
         }
     };
     let mut lines: Vec<Line> =
-        picture::explained(scene.state, &notices(scene.state), scene.defib).iter().map(painted).collect();
+        status_screen::render_explain(scene.state, &notices(scene.state), scene.defib).iter().map(painted).collect();
     let limits = scene.limits();
     lines.extend((!limits.is_empty()).then(|| [Line::default(), line("LIMITS IN USE", BOLD)]).into_iter().flatten());
     lines.extend(beside(Vec::new(), 2, limits));
@@ -244,13 +250,13 @@ fn clusters(watch: &Watch, chosen: usize, now: Instant, width: usize) -> Parts {
         let cells = [line(mark, BOLD), fit(name, names), line("  ", PLAIN), fit(state, 12), fit(lasts, 8), cause];
         fit(joined(cells), width)
     };
-    let cluster = |(place, state): (usize, &State)| {
+    let cluster = |(place, state): (usize, &ClusterStateJson)| {
         let name = line(&state.cluster, if place == chosen { BADGE } else { BOLD });
         let lasts = line(watch.lasts(state, now).map(whole).unwrap_or_default(), BOLD);
         // The cause of a risk does not name the risk.
-        let cause = state.headline.cause.as_ref().filter(|_| state.headline.state != Level::Risk);
+        let cause = state.headline.cause.as_ref().filter(|_| state.headline.state != HealthLevel::Risk);
         let cause = cause.unwrap_or(&state.headline.sentence);
-        let cause = line(cause, if state.headline.state == Level::Well { DIM } else { PLAIN });
+        let cause = line(cause, if state.headline.state == HealthLevel::Healthy { DIM } else { PLAIN });
         row(if place == chosen { " > " } else { "   " }, [name, title(state), lasts, cause])
     };
     let above = vec![row("   ", ["cluster", "state", "for", "cause"].map(|title| line(title, DIM)))];

@@ -11,48 +11,67 @@ use serde_json::json;
 use super::keys::{self, Key};
 use super::screen::{Screen, View};
 use super::watch::{EVENTS_MAX, SAMPLES_MAX, Watch};
-use crate::api::{self, Figures, Frame, Level, Limit, Record, State, Watched};
+use crate::api::{
+    self, ClusterStateJson, EventRecordJson, HealthLevel, NodeMetricsJson, RunLimitJson, StateContext, WatchedCluster,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn healthy(name: &str) -> State {
+fn healthy(name: &str) -> ClusterStateJson {
     let nodes = ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec();
-    let watched =
-        Watched { name: name.to_owned(), nodes, vip: Some("192.0.2.100:6443".to_owned()), ..Watched::default() };
-    let mut state = api::state(Frame { watched, as_of_ms: 100_000, ..Frame::default() }, None);
-    (state.headline.state, state.headline.sentence) = (Level::Well, "Everything answers.".to_owned());
-    state.journal_answers = true;
-    let figures = Figures { fsync_p99_ms: Some(2.0), apiserver_took_ms: Some(8.0), ..Figures::default() };
-    state.figures = state.nodes.iter().map(|node| (node.clone(), figures.clone())).collect();
+    let watched = WatchedCluster {
+        name: name.to_owned(),
+        nodes,
+        vip: Some("192.0.2.100:6443".to_owned()),
+        ..WatchedCluster::default()
+    };
+    let mut state =
+        api::build_cluster_state(StateContext { cluster: watched, as_of_ms: 100_000, ..StateContext::default() }, None);
+    (state.headline.state, state.headline.sentence) = (HealthLevel::Healthy, "Everything answers.".to_owned());
+    state.journal_writable = true;
+    let figures =
+        NodeMetricsJson { fsync_p99_ms: Some(2.0), apiserver_took_ms: Some(8.0), ..NodeMetricsJson::default() };
+    state.metrics = state.nodes.iter().map(|node| (node.clone(), figures.clone())).collect();
     state
 }
 
 /// It began 64 seconds ago.
-fn outage(name: &str) -> State {
+fn outage(name: &str) -> ClusterStateJson {
     let (mut state, some) = (healthy(name), |text: &str| Some(text.to_owned()));
     let line = &mut state.headline;
-    (line.state, line.since_ms, line.sentence) = (Level::Outage, Some(36_000), "Nothing can be written.".to_owned());
-    (line.affected, line.cause, line.sure) = (some("Running pods go on."), some("the disk is slow"), some("likely"));
-    (line.changed, line.owner, line.runbook) = (some("cp1 rebooted"), some("Ann"), some("https://wiki.example/prod"));
-    line.next = vec![
+    (line.state, line.since_ms, line.sentence) =
+        (HealthLevel::Outage, Some(36_000), "Nothing can be written.".to_owned());
+    (line.affected, line.cause, line.confidence) =
+        (some("Running pods go on."), some("the disk is slow"), some("likely"));
+    (line.recent_changes, line.owner, line.runbook) =
+        (some("cp1 rebooted"), some("Ann"), some("https://wiki.example/prod"));
+    line.next_steps = vec![
         "Stop the scrub: `zpool scrub -p tank`.".to_owned(),
         "Then `defib recover`.".to_owned(),
         "Wait.".to_owned(),
     ];
-    line.doing = "about to run restart-kubelet on cp1.".to_owned();
+    line.activity = "about to run restart-kubelet on cp1.".to_owned();
     let hung = json!({"finding": "etcd-member-hung", "scope": "cp1", "layer": "etcd", "class": "degraded",
         "since_ms": 36_000, "text": "no answer for a minute", "explained_by": []});
     state.findings = vec![serde_json::from_value(hung).unwrap()];
-    state.figures.get_mut("cp1").unwrap().fsync_p99_ms = Some(900.0);
-    state.figures.get_mut("cp3").unwrap().fsync_p99_ms = None;
+    state.metrics.get_mut("cp1").unwrap().fsync_p99_ms = Some(900.0);
+    state.metrics.get_mut("cp3").unwrap().fsync_p99_ms = None;
     let (playbook, scope) = ("restart-kubelet".to_owned(), "cp1".to_owned());
-    state.limits = vec![Limit { playbook, scope, used: 1, of: 2, window_s: 3600, room_in_ms: None, exhausted: false }];
+    state.limits = vec![RunLimitJson {
+        playbook,
+        scope,
+        used: 1,
+        max_runs: 2,
+        window_s: 3600,
+        room_in_ms: None,
+        exhausted: false,
+    }];
     state
 }
 
-fn record(text: &str) -> Record {
+fn record(text: &str) -> EventRecordJson {
     let body = crate::journal::RecordBody::from_columns("route", &json!({"direct": true, "ready": [], "text": text}));
-    Record { revision: 1, at_ms: 40_000, cluster: "prod".to_owned(), version: 1, body }
+    EventRecordJson { revision: 1, at_ms: 40_000, cluster: "prod".to_owned(), version: 1, body }
 }
 
 struct Reader {
@@ -62,7 +81,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn of(states: Vec<State>) -> Reader {
+    fn of(states: Vec<ClusterStateJson>) -> Reader {
         let screen = Screen::new("defib -c x".to_owned(), None);
         let mut reader = Reader { screen, watch: Watch::default(), now: Instant::now() };
         reader.watch.heard(states, &[record("direct to cp2")], reader.now);
@@ -126,15 +145,15 @@ fn the_duration_runs_until_the_data_is_stale_and_then_all_colour_is_gone() {
     has_in_order(&reader.reads(80, 24), &["live", "✓ HEALTHY", "█············▂ 2.0ms"]);
     reader.watch.failed("defib does not run.".to_owned());
     has_in_order(&reader.reads(80, 24), &["STALE", "defib does not run."]);
-    reader.watch.heard(vec![State { age_ms: 60_000, ..outage("prod") }], &[], reader.now);
+    reader.watch.heard(vec![ClusterStateJson { age_ms: 60_000, ..outage("prod") }], &[], reader.now);
     has_in_order(&reader.reads(80, 24), &["STALE: what follows is 1m old", "loop stands still"]);
 }
 
 #[test]
 fn long_steps_scroll_while_the_next_action_and_the_nodes_stay() {
     let mut state = outage("prod");
-    state.headline.next = (1..=20).map(|number| format!("step number {number}.")).collect();
-    state.headline.next[0] = format!("`talosctl {}end`", "--flag ".repeat(12));
+    state.headline.next_steps = (1..=20).map(|number| format!("step number {number}.")).collect();
+    state.headline.next_steps[0] = format!("`talosctl {}end`", "--flag ".repeat(12));
     let mut reader = Reader::of(vec![state]);
     has_in_order(&reader.reads(80, 24), &["--flag \\\n", "--flag end\n", "↓ 1", " more", "about to run", "cp3"]);
     has_in_order(&reader.presses("\x1b[Bj").reads(80, 24), &["↑ 2 more"]);

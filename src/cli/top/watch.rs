@@ -9,9 +9,9 @@ use defib_engine::finding::StackLayer;
 use defib_engine::time::HumanDuration;
 
 use super::draw::level_of;
-use crate::api::{Figures, Level, Record, State};
+use crate::api::{ClusterStateJson, EventRecordJson, HealthLevel, NodeMetricsJson};
 use crate::journal::RecordBody;
-use crate::report::line::{self, Line};
+use crate::report::line::{self, RecordLine};
 
 /// The samples of one figure of one node: more than a wide screen shows.
 pub(super) const SAMPLES_MAX: usize = 200;
@@ -25,7 +25,7 @@ pub(super) struct Plotted {
     pub(super) title: &'static str,
     /// Its samples have the colour that this layer had.
     layer: StackLayer,
-    ms: fn(&Figures) -> Option<f64>,
+    ms: fn(&NodeMetricsJson) -> Option<f64>,
 }
 
 pub(super) const PLOTTED: [Plotted; 2] = [
@@ -42,7 +42,7 @@ pub(super) const PLOTTED: [Plotted; 2] = [
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) ms: Option<f64>,
-    pub(super) level: Level,
+    pub(super) level: HealthLevel,
 }
 
 /// The samples of each of [`PLOTTED`], the oldest first.
@@ -53,13 +53,13 @@ pub(super) struct Event {
     pub(super) at_ms: i64,
     /// Empty: it is about defib itself.
     pub(super) cluster: String,
-    pub(super) line: Line,
+    pub(super) line: RecordLine,
 }
 
 #[derive(Default)]
 pub(super) struct Watch {
     /// The worst first.
-    pub(super) states: Vec<State>,
+    pub(super) states: Vec<ClusterStateJson>,
     /// The oldest first.
     pub(super) events: VecDeque<Event>,
     /// By cluster and node.
@@ -70,7 +70,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn heard(&mut self, mut states: Vec<State>, records: &[Record], now: Instant) {
+    pub(super) fn heard(&mut self, mut states: Vec<ClusterStateJson>, records: &[EventRecordJson], now: Instant) {
         states.sort_by_key(|state| Reverse(state.headline.state.urgency()));
         // Seconds without an answer are a gap in the course.
         let missed = self.heard_at.filter(|_| self.trouble(now).is_some()).map(|at| now.duration_since(at).as_secs());
@@ -80,17 +80,17 @@ impl Watch {
             let key = (state.cluster.clone(), node.clone());
             let mut courses = before.remove(&key).unwrap_or_default();
             for (course, plotted) in courses.iter_mut().zip(&PLOTTED) {
-                let level = level_of(&state.cell(plotted.layer, node).to_string()).unwrap_or(Level::Unknown);
-                let ms = state.figures.get(node).and_then(plotted.ms).filter(|_| !stands_still(state));
-                course.extend(std::iter::repeat_n(Sample { ms: None, level: Level::Unknown }, missed));
+                let level = level_of(&state.cell(plotted.layer, node).to_string()).unwrap_or(HealthLevel::Unknown);
+                let ms = state.metrics.get(node).and_then(plotted.ms).filter(|_| !stands_still(state));
+                course.extend(std::iter::repeat_n(Sample { ms: None, level: HealthLevel::Unknown }, missed));
                 course.push_back(Sample { ms, level });
                 course.drain(..course.len().saturating_sub(SAMPLES_MAX));
             }
             self.courses.insert(key, courses);
         }
         // Blocks come by the dozen. The view of the findings shows those that apply now.
-        let event = |record: &Record| {
-            let line = line::of(&record.body).filter(|_| !matches!(record.body, RecordBody::Blocker(_)))?;
+        let event = |record: &EventRecordJson| {
+            let line = line::from_body(&record.body).filter(|_| !matches!(record.body, RecordBody::Blocker(_)))?;
             Some(Event { at_ms: record.at_ms, cluster: record.cluster.clone(), line })
         };
         self.events.extend(records.iter().filter_map(event));
@@ -102,7 +102,7 @@ impl Watch {
         self.failure = Some(why);
     }
 
-    pub(super) fn courses(&self, state: &State, node: &str) -> Option<&Courses> {
+    pub(super) fn courses(&self, state: &ClusterStateJson, node: &str) -> Option<&Courses> {
         self.courses.get(&(state.cluster.clone(), node.to_owned()))
     }
 
@@ -126,19 +126,19 @@ impl Watch {
 
     /// The daemon's time, Unix milliseconds. It runs between answers, and stands still while they are stale. A model
     /// has a speed of its own.
-    pub(super) fn time_ms(&self, state: &State, now: Instant) -> i64 {
-        let runs = self.heard_at.filter(|_| !state.model && self.trouble(now).is_none());
+    pub(super) fn time_ms(&self, state: &ClusterStateJson, now: Instant) -> i64 {
+        let runs = self.heard_at.filter(|_| !state.simulated && self.trouble(now).is_none());
         let since = runs.map(|at| now.duration_since(at) + Duration::from_millis(state.age_ms)).unwrap_or_default();
         state.as_of_ms.saturating_add(i64::try_from(since.as_millis()).unwrap_or(0))
     }
 
     /// How long the cluster has been as it is, in whole seconds.
-    pub(super) fn lasts(&self, state: &State, now: Instant) -> Option<Duration> {
+    pub(super) fn lasts(&self, state: &ClusterStateJson, now: Instant) -> Option<Duration> {
         let ms = self.time_ms(state, now).saturating_sub(state.headline.since_ms?);
         Some(Duration::from_secs(u64::try_from(ms / 1000).unwrap_or(0)))
     }
 }
 
-fn stands_still(state: &State) -> bool {
+fn stands_still(state: &ClusterStateJson) -> bool {
     Duration::from_millis(state.age_ms) > STALE_AFTER
 }

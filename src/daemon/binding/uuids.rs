@@ -83,7 +83,7 @@ mod tests {
     use crate::config::{Config, ParsedConfig};
     use crate::daemon::kept::Kept;
     use crate::daemon::settled::settled;
-    use crate::hub::Hub;
+    use crate::hub::StatusHub;
 
     const UUID: &str = "00000000-0000-4000-8000-000000000101";
 
@@ -109,7 +109,7 @@ mod tests {
                 (ParsedConfig::new(&folder.join("defib.yaml"), &text).finish().unwrap(), Clock::start());
             let Kept { journal, mut binding, watched, .. } = Kept::open(&config, clock).unwrap();
             let (settings, saved) = (compose::settings(&config, Vec::new()), binding.saved(clock.now()).clone());
-            let hub = Arc::new(Hub::new(clock, settled(&config, &settings, None)).0);
+            let hub = Arc::new(StatusHub::new(clock, settled(&config, &settings, None)).0);
             let journal = (Ok(Arc::new(journal.unwrap())), mpsc::channel(1).0);
             let ports = Live::new(journal, Nowhere, (hub, std::sync::mpsc::sync_channel(0).0), None, binding);
             ports.append(watched);

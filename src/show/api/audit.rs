@@ -1,4 +1,4 @@
-//! What to improve before the next outage: advice, and risks of the hosts, each with the exact change.
+//! Audit results: advice and hypervisor host risks to fix before the next outage, each with the exact change.
 //!
 //! A command changes only the running system. A tool such as Terraform that manages the same value needs the change,
 //! too.
@@ -10,44 +10,49 @@ use defib_engine::finding::{FindingKey, Severity, StackLayer};
 use defib_engine::status::ClusterStatus;
 use serde::Serialize;
 
-use super::headline::{open_steps, title};
-use super::{About, grouped};
+use super::headline::{finding_title, outstanding_steps};
+use super::{TextContext, group_by_key};
 
-/// One thing to improve.
+/// One recommendation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Advice {
+#[serde(rename = "Advice")]
+pub struct AdviceJson {
     /// The finding.
     pub finding: &'static str,
     /// The affected nodes; empty: the whole cluster.
     pub nodes: Vec<String>,
     /// What is wrong, in a sentence.
     pub title: String,
-    /// The figures behind it, each distinct text once.
+    /// The evidence, without duplicates.
     pub evidence: Vec<String>,
-    /// What a person can do, with the commands.
-    pub next: Vec<String>,
+    /// What an operator can do, with the commands.
+    #[serde(rename = "next")]
+    pub next_steps: Vec<String>,
     /// The command that makes the change, if it is too long for a sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// What to do after `command`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub afterwards: Vec<FollowUp>,
+    pub afterwards: Vec<FollowUpStep>,
     /// The same change in tools that manage the value, such as Terraform.
-    pub written_as: Vec<Written>,
+    #[serde(rename = "written_as")]
+    pub iac_snippets: Vec<IacSnippet>,
 }
 
 /// A step that follows a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct FollowUp {
+#[serde(rename = "FollowUp")]
+pub struct FollowUpStep {
     /// When it is needed, and what it does.
     pub text: &'static str,
     /// Its command.
     pub command: String,
 }
 
-/// A change in the language of a tool.
+/// A change in the syntax of an infrastructure-as-code tool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Written {
+#[serde(rename = "Written")]
+pub struct IacSnippet {
     /// The tool.
     pub tool: &'static str,
     /// The text for the tool's definition of the VM.
@@ -57,130 +62,135 @@ pub struct Written {
 const TERRAFORM: &str = "Terraform (bpg/proxmox)";
 const PULUMI: &str = "Pulumi (proxmoxve)";
 
-/// The host takes no memory back from the VM.
-const NO_BALLOON: &[Written] = &[
-    Written { tool: TERRAFORM, text: "memory { floating = 0 }" },
-    Written { tool: PULUMI, text: "memory: { floating: 0 }" },
+/// Disables memory ballooning.
+const DISABLE_BALLOONING: &[IacSnippet] = &[
+    IacSnippet { tool: TERRAFORM, text: "memory { floating = 0 }" },
+    IacSnippet { tool: PULUMI, text: "memory: { floating: 0 }" },
 ];
 
-/// The machine moves to another host. By default, Terraform's provider and Pulumi's create it anew there.
-const MOVED: &[Written] = &[
-    Written { tool: TERRAFORM, text: "node_name = \"HOST\", migrate = true" },
-    Written { tool: PULUMI, text: "nodeName: \"HOST\", migrate: true" },
+/// Migrates the VM to another host. By default the Terraform and Pulumi providers would recreate it there.
+const MIGRATE_VM: &[IacSnippet] = &[
+    IacSnippet { tool: TERRAFORM, text: "node_name = \"HOST\", migrate = true" },
+    IacSnippet { tool: PULUMI, text: "nodeName: \"HOST\", migrate: true" },
 ];
 
 /// The changes that such tools would undo, by finding.
-const WRITTEN: &[(&str, &[Written])] = &[
+const IAC_SNIPPETS: &[(&str, &[IacSnippet])] = &[
     (
         "vm-unprioritised",
         &[
-            Written { tool: TERRAFORM, text: "cpu { units = 1024 }" },
-            Written { tool: PULUMI, text: "cpu: { units: 1024 }" },
+            IacSnippet { tool: TERRAFORM, text: "cpu { units = 1024 }" },
+            IacSnippet { tool: PULUMI, text: "cpu: { units: 1024 }" },
         ],
     ),
-    ("vm-memory-reclaimed", NO_BALLOON),
-    ("vm-ballooning", NO_BALLOON),
-    ("host-headroom-low", MOVED),
-    ("voters-share-host", MOVED),
+    ("vm-memory-reclaimed", DISABLE_BALLOONING),
+    ("vm-ballooning", DISABLE_BALLOONING),
+    ("host-headroom-low", MIGRATE_VM),
+    ("voters-share-host", MIGRATE_VM),
     (
         "vm-memory-small",
         &[
-            Written { tool: TERRAFORM, text: "memory { dedicated = 5120 }" },
-            Written { tool: PULUMI, text: "memory: { dedicated: 5120 }" },
+            IacSnippet { tool: TERRAFORM, text: "memory { dedicated = 5120 }" },
+            IacSnippet { tool: PULUMI, text: "memory: { dedicated: 5120 }" },
         ],
     ),
 ];
 
-/// What to improve, the most serious first. Current faults of the cluster are not included.
+/// Returns the recommendations, most serious first. Excludes current cluster faults.
 #[must_use]
-pub(crate) fn audit(about: About<'_>, status: &ClusterStatus) -> Vec<Advice> {
-    let counts = |class: Severity, layer: StackLayer| {
+pub(crate) fn build_advice(context: TextContext<'_>, status: &ClusterStatus) -> Vec<AdviceJson> {
+    let is_included = |class: Severity, layer: StackLayer| {
         class == Severity::Advice || layer == StackLayer::Host && class == Severity::Risk
     };
-    let mut open: Vec<_> = status.findings.iter().filter(|one| counts(one.class, one.layer)).collect();
-    open.sort_by_key(|one| (one.class == Severity::Advice, one.layer, one.key.clone()));
-    let by_finding = grouped(open.into_iter().map(|one| (one.key.rule, one)));
-    let advice = |(finding, alike): (&'static str, Vec<&defib_engine::status::Finding>)| {
-        let keys: Vec<&FindingKey> = alike.iter().map(|one| &one.key).collect();
-        let mut evidence: Vec<String> = alike.iter().map(|one| one.evidence(status.now).into_owned()).collect();
+    let mut open: Vec<_> = status.findings.iter().filter(|finding| is_included(finding.class, finding.layer)).collect();
+    open.sort_by_key(|finding| (finding.class == Severity::Advice, finding.layer, finding.key.clone()));
+    let by_finding = group_by_key(open.into_iter().map(|finding| (finding.key.rule, finding)));
+    let to_advice = |(finding, findings): (&'static str, Vec<&defib_engine::status::Finding>)| {
+        let keys: Vec<&FindingKey> = findings.iter().map(|open_finding| &open_finding.key).collect();
+        let mut evidence: Vec<String> =
+            findings.iter().map(|open_finding| open_finding.evidence(status.now).into_owned()).collect();
         evidence.dedup();
-        let mut next: Vec<String> = Vec::new();
+        let mut next_steps: Vec<String> = Vec::new();
         // A step that names no node is the same for all nodes.
-        for (_, step) in keys.iter().flat_map(|key| open_steps(about, status, key)) {
-            if !next.contains(&step) {
-                next.push(step);
+        for (_, step) in keys.iter().flat_map(|key| outstanding_steps(context, status, key)) {
+            if !next_steps.contains(&step) {
+                next_steps.push(step);
             }
         }
-        Advice {
+        AdviceJson {
             finding,
             nodes: keys.iter().filter_map(|key| key.subject.node().cloned()).collect(),
-            title: title(&keys),
+            title: finding_title(&keys),
             evidence,
-            next,
+            next_steps,
             command: None,
             afterwards: Vec::new(),
-            written_as: WRITTEN
+            iac_snippets: IAC_SNIPPETS
                 .iter()
                 .filter(|(name, _)| *name == finding)
-                .flat_map(|(_, all)| *all)
+                .flat_map(|(_, snippets)| *snippets)
                 .copied()
                 .collect(),
         }
     };
-    by_finding.into_iter().map(advice).collect()
+    by_finding.into_iter().map(to_advice).collect()
 }
 
-const NOT_SHIPPED: &str = "logs-not-shipped";
+const LOGS_NOT_SHIPPED: &str = "logs-not-shipped";
 
-/// Puts the patch for Talos into the advice: for the nodes that have fallen silent, and for those of which defib has no
-/// line (`has_lines`). `to`: where the nodes reach defib's receiver.
-pub fn ship_logs(
-    advice: &mut Vec<Advice>,
+/// Adds the Talos log shipping patch to the advice, for nodes that stopped sending logs and nodes without any received
+/// line (`has_lines`). `receiver` is the address at which the nodes reach defib's receiver.
+pub fn add_log_shipping_advice(
+    advice: &mut Vec<AdviceJson>,
     nodes: &[NodeConfig],
     has_lines: impl Fn(&NodeConfig) -> bool,
-    to: SocketAddr,
+    receiver: SocketAddr,
 ) {
-    let open = advice.extract_if(.., |one| one.finding == NOT_SHIPPED).next();
-    let is_silent = |node: &NodeConfig| open.as_ref().is_some_and(|open| open.nodes.contains(&node.name));
-    let nodes: Vec<&NodeConfig> = nodes.iter().filter(|node| is_silent(node) || !has_lines(node)).collect();
-    let Some(rule) = defib_engine::diagnosis::find_rule(NOT_SHIPPED).filter(|_| !nodes.is_empty()) else { return };
+    let open = advice.extract_if(.., |item| item.finding == LOGS_NOT_SHIPPED).next();
+    let stopped_sending = |node: &NodeConfig| open.as_ref().is_some_and(|open| open.nodes.contains(&node.name));
+    let nodes: Vec<&NodeConfig> = nodes.iter().filter(|node| stopped_sending(node) || !has_lines(node)).collect();
+    let Some(rule) = defib_engine::diagnosis::find_rule(LOGS_NOT_SHIPPED).filter(|_| !nodes.is_empty()) else { return };
     let addresses = nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(",");
-    let services =
-        format!("'{{machine: {{logging: {{destinations: [{{endpoint: \"tcp://{to}/\", format: json_lines}}]}}}}}}'");
-    let kernel = format!("'{{apiVersion: v1alpha1, kind: KmsgLogConfig, name: defib, url: \"tcp://{to}/\"}}'");
-    let command = ["talosctl", "-n", &addresses, "patch mc --mode no-reboot -p", &services, "-p", &kernel].join(" ");
-    let mut next = Vec::new();
-    if to.ip().is_loopback() && nodes.iter().any(|node| !node.address.is_loopback()) {
-        next.push(format!("The nodes cannot reach {to}. First set `logs.listen` to an address that they reach."));
+    let services_patch = format!(
+        "'{{machine: {{logging: {{destinations: [{{endpoint: \"tcp://{receiver}/\", format: json_lines}}]}}}}}}'"
+    );
+    let kernel_patch =
+        format!("'{{apiVersion: v1alpha1, kind: KmsgLogConfig, name: defib, url: \"tcp://{receiver}/\"}}'");
+    let command =
+        ["talosctl", "-n", &addresses, "patch mc --mode no-reboot -p", &services_patch, "-p", &kernel_patch].join(" ");
+    let mut next_steps = Vec::new();
+    if receiver.ip().is_loopback() && nodes.iter().any(|node| !node.address.is_loopback()) {
+        next_steps
+            .push(format!("The nodes cannot reach {receiver}. First set `logs.listen` to an address that they reach."));
     }
-    next.extend([
-        format!("Open {to} to the nodes. If they have the patch already, see who sends lines: `defib logs`."),
+    next_steps.extend([
+        format!("Open {receiver} to the nodes. If they have the patch already, see who sends lines: `defib logs`."),
         "If the nodes also send logs to another place, write udp:// for tcp://. Otherwise those logs wait while defib's host is off.".to_owned(),
         "Apply this patch once, with your admin talosconfig. It needs no reboot:".to_owned(),
     ]);
-    advice.push(Advice {
-        finding: NOT_SHIPPED,
+    advice.push(AdviceJson {
+        finding: LOGS_NOT_SHIPPED,
         nodes: nodes.iter().map(|node| node.name.clone()).collect(),
         title: rule.render_title(&nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
         evidence: open.map_or_else(|| vec!["defib has no log line from there".to_owned()], |open| open.evidence),
-        next,
+        next_steps,
         command: Some(command),
-        afterwards: remove_old_destination(&addresses),
-        written_as: Vec::new(),
+        afterwards: old_destination_steps(&addresses),
+        iac_snippets: Vec::new(),
     });
 }
 
 /// Talos appends to the list of destinations, but replaces the `KmsgLogConfig` of the same name. A reader may not read
 /// the machine configuration, so defib does not know an earlier destination.
-fn remove_old_destination(addresses: &str) -> Vec<FollowUp> {
+fn old_destination_steps(addresses: &str) -> Vec<FollowUpStep> {
     let talosctl = |arguments: &str| ["talosctl", "-n", addresses, arguments].join(" ");
     let patch = "'{machine: {logging: {destinations: [{endpoint: \"OLD\", $patch: delete}]}}}'";
     vec![
-        FollowUp {
+        FollowUpStep {
             text: "The patch keeps earlier destinations, and an unreachable one delays all logs. List them:",
             command: talosctl("get mc -o yaml | grep -B1 json_lines"),
         },
-        FollowUp {
+        FollowUpStep {
             text: "If defib had another address before, remove that endpoint. Write it in place of OLD:",
             command: talosctl(&format!("patch mc --mode no-reboot -p {patch}")),
         },
@@ -194,8 +204,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_change_that_is_written_down_belongs_to_a_finding() {
-        let unknown = WRITTEN.iter().filter(|(finding, _)| diagnosis::find_rule(finding).is_none());
+    fn every_iac_snippet_belongs_to_a_finding() {
+        let unknown = IAC_SNIPPETS.iter().filter(|(finding, _)| diagnosis::find_rule(finding).is_none());
         assert_eq!(unknown.count(), 0);
     }
 }

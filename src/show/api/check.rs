@@ -1,73 +1,90 @@
-//! The result of one look at a cluster: its state, and what only a look has.
+//! The result of a one-off check of a cluster: its state, plus the probe results and advice.
 
 use defib_engine::observation::{Observation, ProbeOutcome};
 use defib_engine::status::ClusterStatus;
 use serde::Serialize;
 
-use super::{About, Advice, Frame, Missing, Source, State, audit, headline, state};
+use super::{
+    AdviceJson, ClusterStateJson, MissingCredential, StateContext, StateSource, TextContext, audit,
+    build_cluster_state, headline,
+};
 
-/// The result of one look at one cluster, for `check` and `audit`.
+/// The result of a one-off check of one cluster, for `check` and `audit`.
 #[derive(Clone, Debug, Serialize)]
-pub struct Check {
+#[serde(rename = "Check")]
+pub struct CheckReport {
     /// The state, as `status` has it.
     #[serde(flatten)]
-    pub state: State,
+    pub state: ClusterStateJson,
     /// Unix milliseconds.
     pub at_ms: i64,
-    /// How long the look took.
+    /// How long the check took.
     pub took_ms: u64,
     /// Every probe.
-    pub probes: Vec<Probe>,
-    /// What to improve on a quiet day.
-    pub advice: Vec<Advice>,
+    pub probes: Vec<ProbeResultJson>,
+    /// Recommendations that are not urgent.
+    pub advice: Vec<AdviceJson>,
     /// The credentials that are not configured.
-    pub missing: Vec<Missing>,
+    pub missing: Vec<MissingCredential>,
     /// The configuration has other clusters: commands must name this one.
     #[serde(skip)]
-    pub beside: bool,
+    pub has_other_clusters: bool,
 }
 
-/// One probe.
+/// The result of one probe.
 #[derive(Clone, Debug, Serialize)]
-pub struct Probe {
+#[serde(rename = "Probe")]
+pub struct ProbeResultJson {
     /// The target of the probe.
     pub target: String,
     /// The kind of the probe.
     pub kind: &'static str,
     /// `healthy`, `unknown`, or the failure's name.
     pub outcome: String,
-    /// The failure in words; empty for a healthy answer.
+    /// The failure message; empty if the probe was healthy.
     pub text: String,
     /// How long it took.
     pub took_ms: u64,
 }
 
-/// Makes the result of one look. The engine's clock began with the look.
+/// Builds the result of a one-off check. The engine's clock must have started with the check.
 #[must_use]
-pub fn check(about: About<'_>, status: &ClusterStatus, probes: &[&Observation], missing: Vec<Missing>) -> Check {
-    let frame = Frame { without_journal: Some("one look reads no journal".to_owned()), ..Frame::of(about, status.now) };
-    let mut state = State { source: Source::Look, journal_answers: false, ..state(frame, Some(status)) };
-    // A look ends with its own next command.
-    state.headline.next.retain(|step| !step.starts_with(super::RECOVER));
-    state.headline.doing = headline::looked(about, status);
-    Check {
+pub fn build_check_report(
+    context: TextContext<'_>,
+    status: &ClusterStatus,
+    probes: &[&Observation],
+    missing: Vec<MissingCredential>,
+) -> CheckReport {
+    let frame = StateContext {
+        without_journal: Some("one look reads no journal".to_owned()),
+        ..StateContext::without_daemon(context, status.now)
+    };
+    let mut state = ClusterStateJson {
+        source: StateSource::OneOffCheck,
+        journal_writable: false,
+        ..build_cluster_state(frame, Some(status))
+    };
+    // A check prints its own follow-up command.
+    state.headline.next_steps.retain(|step| !step.starts_with(super::RECOVER_STEP_PREFIX));
+    state.headline.activity = headline::describe_check_activity(context, status);
+    CheckReport {
         state,
         at_ms: status.now.wall.0,
         took_ms: status.now.mono.0,
-        probes: probes.iter().map(|observation| probe(observation)).collect(),
-        advice: audit::audit(about, status),
+        probes: probes.iter().map(|observation| probe_to_json(observation)).collect(),
+        advice: audit::build_advice(context, status),
         missing,
-        beside: about.watched.beside,
+        has_other_clusters: context.cluster.has_other_clusters,
     }
 }
 
-fn probe(observation: &Observation) -> Probe {
+fn probe_to_json(observation: &Observation) -> ProbeResultJson {
     let (outcome, text) = match &observation.outcome {
         ProbeOutcome::Healthy(_) => ("healthy".to_owned(), String::new()),
         ProbeOutcome::Unhealthy(failure) => (failure.name().to_owned(), failure.to_string()),
-        ProbeOutcome::Unknown(why) => ("unknown".to_owned(), why.to_string()),
+        ProbeOutcome::Unknown(cause) => ("unknown".to_owned(), cause.to_string()),
     };
-    Probe {
+    ProbeResultJson {
         target: observation.target.to_string(),
         kind: observation.kind.name(),
         outcome,

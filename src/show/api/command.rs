@@ -1,18 +1,18 @@
-//! How a command reaches the daemon: the socket, the path, and the shape of the command.
+//! The socket path, URL prefix and request body for commands to the daemon.
 
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 /// The path under which the socket and the listener serve the API.
-pub const ROOT: &str = "/api/v1/";
+pub const API_PATH_PREFIX: &str = "/api/v1/";
 
-/// Why the answering process does not know a cluster of the configuration.
-pub const OTHERWISE: &str = "it runs with another configuration; `defib reload` loads yours";
+/// The hint shown if the responding process does not know a configured cluster.
+pub const CONFIG_MISMATCH_HINT: &str = "it runs with another configuration; `defib reload` loads yours";
 
 /// The socket of the process that uses this journal.
 #[must_use]
-pub fn socket(journal: &Path) -> PathBuf {
+pub fn socket_path(journal: &Path) -> PathBuf {
     journal.join("defib.sock")
 }
 
@@ -43,12 +43,11 @@ pub struct CommandRequest {
 }
 
 impl CommandRequest {
-    /// Reads a JSON object. A JSON list is refused: its values would be read by position, and could mean something else
-    /// in the next version.
+    /// Parses a JSON object. Rejects a JSON array, whose positional values could change meaning in the next version.
     ///
     /// # Errors
-    /// Why the bytes are no command, in words.
-    pub fn read(body: &[u8]) -> Result<CommandRequest, String> {
+    /// A message that explains why the body is not a valid command.
+    pub fn parse(body: &[u8]) -> Result<CommandRequest, String> {
         if !body.trim_ascii_start().starts_with(b"{") {
             return Err("it is no JSON object".to_owned());
         }

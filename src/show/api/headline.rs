@@ -1,9 +1,9 @@
-//! The first lines about a cluster: its state, since when, and what defib does about it. They are made only here, so
-//! that every screen, page and program says the same.
+//! The headline of a cluster: its state, since when, and what defib does about it. Built only here, so that all views
+//! and API clients show the same text.
 
+mod activity;
 mod affected;
 mod cause;
-mod doing;
 mod sentence;
 mod steps;
 
@@ -14,25 +14,26 @@ use defib_engine::observation::ProbeKind;
 use defib_engine::status::{ClusterStatus, Finding};
 use serde::{Deserialize, Serialize};
 
-use super::level::Level;
-use super::{About, grouped};
-pub(crate) use affected::NOT_KNOWN;
-use affected::affected;
-pub use cause::Sure;
-use cause::cause;
-pub(crate) use cause::{TO_FIND_OUT, is_early, is_symptom};
-use doing::doing;
-pub(super) use doing::{looked, phase};
-use sentence::sentence;
-use steps::next;
-pub use steps::{RECOVER, steps};
-pub(super) use steps::{open_steps, steps_of};
+use super::level::HealthLevel;
+use super::{TextContext, group_by_key};
+use activity::describe_activity;
+pub(super) use activity::{describe_check_activity, describe_phase};
+pub(crate) use affected::IMPACT_UNKNOWN;
+use affected::describe_impact;
+pub use cause::CauseConfidence;
+use cause::describe_cause;
+pub(crate) use cause::{HINT_SEPARATOR, is_early, is_symptom};
+use sentence::describe_state;
+use steps::build_next_steps;
+pub use steps::{RECOVER_STEP_PREFIX, finding_steps};
+pub(super) use steps::{open_finding_steps, outstanding_steps};
 
-/// The first lines about a cluster.
+/// The summary at the top of a cluster's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Headline {
+#[serde(rename = "Headline")]
+pub struct ClusterHeadline {
     /// The state in one word.
-    pub state: Level,
+    pub state: HealthLevel,
     /// What that means for people who use the cluster.
     pub sentence: String,
     /// Who is affected: what still works and what does not; null: nothing is wrong.
@@ -42,27 +43,32 @@ pub struct Headline {
     pub since_ms: Option<i64>,
     /// The current outage, or one that ended within the last hour; null: there was none.
     #[serde(default)]
-    pub outage: Option<OutagePeriod>,
+    pub outage: Option<OutagePeriodJson>,
     /// A fault that is seen in a healthy cluster, and has not lasted long enough to count; null: there is none.
     #[serde(default)]
     pub confirming: Option<String>,
-    /// The cause in a sentence with its figures, on every node that has it; null: nothing is wrong.
+    /// The cause in a sentence with its measured values, on every node that has it; null: nothing is wrong.
     #[serde(default)]
     pub cause: Option<String>,
     /// How sure defib is of the cause: `certain`, `likely` or `unsure`; null: there is no cause.
     #[serde(default)]
-    pub sure: Option<String>,
+    #[serde(rename = "sure")]
+    pub confidence: Option<String>,
     /// What changed in the hour before, on one line; null: nothing is wrong, or no change is known.
     #[serde(default)]
-    pub changed: Option<String>,
+    #[serde(rename = "changed")]
+    pub recent_changes: Option<String>,
     /// What defib does about it, or why it does nothing.
-    pub doing: String,
+    #[serde(rename = "doing")]
+    pub activity: String,
     /// What else must be repaired and does not follow from the root, a sentence for each finding.
     #[serde(default)]
-    pub also: Vec<String>,
-    /// What a person can do, a line for each command, first about the root.
+    #[serde(rename = "also")]
+    pub other_problems: Vec<String>,
+    /// What an operator can do, one line per command, starting with the root cause.
     #[serde(default)]
-    pub next: Vec<String>,
+    #[serde(rename = "next")]
+    pub next_steps: Vec<String>,
     /// Whom to call, as the configuration says.
     #[serde(default)]
     pub owner: Option<String>,
@@ -73,118 +79,125 @@ pub struct Headline {
 
 /// The start and the end of an outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OutagePeriod {
+#[serde(rename = "OutagePeriod")]
+pub struct OutagePeriodJson {
     /// Unix milliseconds.
     pub began_ms: i64,
-    /// Unix milliseconds; null: it lasts.
+    /// Unix milliseconds; null: it is ongoing.
     pub ended_ms: Option<i64>,
 }
 
-impl Headline {
-    /// The state as people read it: the level whose sign and colour it has, its title, and its sentence. A cluster is
-    /// not called healthy while defib confirms a fault.
+impl ClusterHeadline {
+    /// Returns the level, title and sentence to display. A cluster is not shown as healthy while defib confirms a
+    /// fault.
     #[must_use]
-    pub fn summary(&self) -> (Level, &'static str, &str) {
-        match self.confirming.as_deref().filter(|_| self.state == Level::Well) {
-            Some(fault) => (Level::Unknown, "Confirming", fault),
+    pub fn summary(&self) -> (HealthLevel, &'static str, &str) {
+        match self.confirming.as_deref().filter(|_| self.state == HealthLevel::Healthy) {
+            Some(fault) => (HealthLevel::Unknown, "Confirming", fault),
             None => (self.state, self.state.title(), &self.sentence),
         }
     }
 
-    /// The owner and the runbook behind their labels, while something is wrong.
-    pub fn whom_to_ask(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let both = [("Owner", &self.owner), ("Runbook", &self.runbook)].into_iter();
-        both.filter(|_| self.state != Level::Well).filter_map(|(label, said)| Some((label, said.as_deref()?)))
+    /// Returns the labelled owner and runbook, unless the cluster is healthy.
+    pub fn contacts(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let fields = [("Owner", &self.owner), ("Runbook", &self.runbook)].into_iter();
+        fields
+            .filter(|_| self.state != HealthLevel::Healthy)
+            .filter_map(|(label, value)| Some((label, value.as_deref()?)))
     }
 }
 
-/// How many other problems are shown beside the root.
-const ALSO_MAX: usize = 2;
+/// Maximum number of other problems shown in addition to the root cause.
+const MAX_OTHER_PROBLEMS: usize = 2;
 
-/// The first lines about a cluster. If the cluster was never judged, they say so.
+/// Builds a cluster's headline. `status` is `None` if the cluster has not been evaluated yet.
 #[must_use]
-pub fn headline(about: About<'_>, status: Option<&ClusterStatus>) -> Headline {
+pub fn build_headline(context: TextContext<'_>, status: Option<&ClusterStatus>) -> ClusterHeadline {
     let Some(status) = status else {
-        return Headline {
-            state: Level::Unknown,
+        return ClusterHeadline {
+            state: HealthLevel::Unknown,
             sentence: "Not judged yet: the first answers are on their way.".to_owned(),
             affected: None,
             since_ms: None,
             outage: None,
             confirming: None,
             cause: None,
-            sure: None,
-            changed: None,
-            doing: "watching.".to_owned(),
-            also: Vec::new(),
-            next: Vec::new(),
-            owner: about.watched.owner.clone(),
-            runbook: about.watched.runbook.clone(),
+            confidence: None,
+            recent_changes: None,
+            activity: "watching.".to_owned(),
+            other_problems: Vec::new(),
+            next_steps: Vec::new(),
+            owner: context.cluster.owner.clone(),
+            runbook: context.cluster.runbook.clone(),
         };
     };
-    let state = Level::of(status);
-    let root = root(status);
-    let also = root.map_or_else(Vec::new, |root| others(status, root));
-    let (cause, sure) = cause(status).unzip();
-    let began = began(state, status);
-    // The state counts from the end of the last outage. What changed since its trouble began is no suspect.
-    let ended = status.outage.and_then(|outage| outage.ended_at).filter(|_| state != Level::Outage);
-    Headline {
+    let state = HealthLevel::from_status(status);
+    let root = root_cause(status);
+    let other_problems = root.map_or_else(Vec::new, |root| independent_problems(status, root));
+    let (cause, confidence) = describe_cause(status).unzip();
+    let began = problem_start_ms(state, status);
+    // The state dates from the end of the last outage. Changes made after the problem began are not suspects.
+    let ended = status.outage.and_then(|outage| outage.ended_at).filter(|_| state != HealthLevel::Outage);
+    ClusterHeadline {
         state,
-        sentence: sentence(about, state, status),
-        affected: affected(state, status),
+        sentence: describe_state(context, state, status),
+        affected: describe_impact(state, status),
         since_ms: began.map(|began| began.max(ended.map_or(began, |ended| ended.0))),
         outage: status
             .outage
-            .map(|outage| OutagePeriod { began_ms: outage.started_at.0, ended_ms: outage.ended_at.map(|at| at.0) }),
-        confirming: confirming(status).filter(|_| state == Level::Well),
+            .map(|outage| OutagePeriodJson { began_ms: outage.started_at.0, ended_ms: outage.ended_at.map(|at| at.0) }),
+        confirming: pending_fault(status).filter(|_| state == HealthLevel::Healthy),
         cause,
-        sure: sure.map(|sure| sure.name().to_owned()),
-        changed: crate::changed::line(status, root, began),
-        doing: about.typed(&doing(about, status)),
-        next: next(about, (state, status), root, &also).iter().map(|step| about.typed(step)).collect(),
-        also: also.iter().map(|alike| title(alike)).chain(fault_of_workers(status)).collect(),
-        owner: about.watched.owner.clone(),
-        runbook: about.watched.runbook.clone(),
+        confidence: confidence.map(|confidence| confidence.name().to_owned()),
+        recent_changes: crate::recent_changes::summarize_changes(status, root, began),
+        activity: context.qualify_commands(&describe_activity(context, status)),
+        next_steps: build_next_steps(context, (state, status), root, &other_problems)
+            .iter()
+            .map(|step| context.qualify_commands(step))
+            .collect(),
+        other_problems: other_problems.iter().map(|keys| finding_title(keys)).chain(worker_fault(status)).collect(),
+        owner: context.cluster.owner.clone(),
+        runbook: context.cluster.runbook.clone(),
     }
 }
 
-/// One finding in a sentence, with all nodes on which it is open.
-pub(super) fn title(alike: &[&FindingKey]) -> String {
-    let nodes: Vec<&str> = alike.iter().filter_map(|key| key.subject.node()).map(String::as_str).collect();
-    let rule = alike.first().and_then(|key| diagnosis::find_rule(key.rule));
+/// Describes one finding in a sentence, with all nodes on which it is open.
+pub(super) fn finding_title(keys: &[&FindingKey]) -> String {
+    let nodes: Vec<&str> = keys.iter().filter_map(|key| key.subject.node()).map(String::as_str).collect();
+    let rule = keys.first().and_then(|key| diagnosis::find_rule(key.rule));
     rule.map_or_else(String::new, |rule| rule.render_title(&nodes))
 }
 
-/// The pending fault of the lowest part, on all nodes that have it.
-fn confirming(status: &ClusterStatus) -> Option<String> {
+/// Describes the pending fault of the lowest component, on all nodes that have it.
+fn pending_fault(status: &ClusterStatus) -> Option<String> {
     let first = status.pending.iter().min_by_key(|key| diagnosis::find_rule(key.rule).map(|rule| rule.component))?;
-    let alike: Vec<&FindingKey> = status.pending.iter().filter(|key| key.rule == first.rule).collect();
-    Some(format!("defib is checking whether this lasts: {}.", title(&alike)))
+    let keys: Vec<&FindingKey> = status.pending.iter().filter(|key| key.rule == first.rule).collect();
+    Some(format!("defib is checking whether this lasts: {}.", finding_title(&keys)))
 }
 
-/// The root of the worst incident; without an incident, the first risk.
-fn root(status: &ClusterStatus) -> Option<&FindingKey> {
+/// Returns the root cause of the worst incident, or the first risk if there is no incident.
+fn root_cause(status: &ClusterStatus) -> Option<&FindingKey> {
     status.root_cause().or_else(|| ranked_risks(status).first().map(|finding| &finding.key))
 }
 
-/// The open risks. The title, the cause and the steps are all about the first one. Trouble of workers hits pods now, so
-/// it goes before a danger to the control plane. Then what is present goes first, and a reason before its symptom.
+/// Ranks the open risks; the title, cause and steps describe the first. Worker faults affect pods now, so they rank
+/// above control plane risks. Then present findings rank first, and causes above their symptoms.
 fn ranked_risks(status: &ClusterStatus) -> Vec<&Finding> {
     let mut risks: Vec<&Finding> = status.findings.iter().filter(|finding| finding.class == Severity::Risk).collect();
-    risks.sort_by_key(|one| {
-        let theirs = diagnosis::find_rule(one.key.rule).filter(|rule| is_about_workers(rule));
-        // The map links no findings about workers, but lists the reasons first.
-        let place = theirs.and_then(|own| diagnosis::ALL_RULES.iter().position(|rule| rule.name == own.name));
+    risks.sort_by_key(|finding| {
+        let worker_rule = diagnosis::find_rule(finding.key.rule).filter(|rule| is_about_workers(rule));
+        // The causal graph has no edges between worker findings, but lists causes first.
+        let rule_index = worker_rule
+            .and_then(|worker_rule| diagnosis::ALL_RULES.iter().position(|rule| rule.name == worker_rule.name));
         // A weak control plane makes healthy workers flap.
-        let hits_pods = theirs.is_some_and(|rule| rule.name != "nodes-flapping");
-        (!hits_pods, status.flapping_absent.contains(&one.key), !one.explained_by.is_empty(), place)
+        let affects_pods = worker_rule.is_some_and(|rule| rule.name != "nodes-flapping");
+        (!affects_pods, status.flapping_absent.contains(&finding.key), !finding.explained_by.is_empty(), rule_index)
     });
     risks
 }
 
 /// A known fault of workers beside an incident. It explains why pods are affected, and its steps can wait.
-fn fault_of_workers(status: &ClusterStatus) -> Option<String> {
+fn worker_fault(status: &ClusterStatus) -> Option<String> {
     let first = status.root_cause().and(ranked_risks(status).into_iter().next())?;
     let rule = diagnosis::find_rule(first.key.rule)
         .filter(|rule| is_about_workers(rule) && rule.failure_mode == FailureMode::Standalone)?;
@@ -195,59 +208,65 @@ fn is_about_workers(rule: &DiagnosisRule) -> bool {
     rule.probe_kinds.contains(&ProbeKind::Workers)
 }
 
-/// What must be repaired besides the root, by finding. Outages are left out: the first sentence already names them.
-fn others<'a>(status: &'a ClusterStatus, root: &FindingKey) -> Vec<Vec<&'a FindingKey>> {
+/// Returns what must be repaired besides the root cause, grouped by finding. Omits outages, which the first sentence
+/// names.
+fn independent_problems<'a>(status: &'a ClusterStatus, root: &FindingKey) -> Vec<Vec<&'a FindingKey>> {
     let causes = status
         .independent_failures()
-        .filter(|one| one.class != Severity::Outage && !follows(status, &one.key, root.rule));
-    // A kill frees memory, so that root is absent while what it killed is down.
-    let part = |key: &FindingKey| diagnosis::find_rule(key.rule).map(|rule| rule.component);
-    let killed = |node| {
-        status.findings.iter().any(|one| part(&one.key) == Some(Component::ApiMemory) && one.key.subject == node)
+        .filter(|finding| finding.class != Severity::Outage && !is_explained_by(status, &finding.key, root.rule));
+    // An OOM kill frees memory, so that root cause is absent while the killed process is down.
+    let component = |key: &FindingKey| diagnosis::find_rule(key.rule).map(|rule| rule.component);
+    let has_oom_kill = |node| {
+        status
+            .findings
+            .iter()
+            .any(|finding| component(&finding.key) == Some(Component::ApiMemory) && finding.key.subject == node)
     };
     let follows_kill = |key: &FindingKey| {
-        part(root) == Some(Component::Memory)
-            && matches!(part(key), Some(Component::ApiMemory | Component::Apiserver))
-            && killed(key.subject.clone())
+        component(root) == Some(Component::Memory)
+            && matches!(component(key), Some(Component::ApiMemory | Component::Apiserver))
+            && has_oom_kill(key.subject.clone())
     };
-    let causes = causes.filter(|one| !follows_kill(&one.key));
-    let by_finding = grouped(causes.map(|one| (one.key.rule, &one.key)));
-    by_finding.into_iter().map(|(_, alike)| alike).take(ALSO_MAX).collect()
+    let causes = causes.filter(|finding| !follows_kill(&finding.key));
+    let by_finding = group_by_key(causes.map(|finding| (finding.key.rule, &finding.key)));
+    by_finding.into_iter().map(|(_, keys)| keys).take(MAX_OTHER_PROBLEMS).collect()
 }
 
-/// Whether the finding is the same as the root, on any node, or the root explains it.
-fn follows(status: &ClusterStatus, key: &FindingKey, root: &str) -> bool {
-    let mut behind = vec![key];
-    let mut next = 0;
-    while let Some(key) = behind.get(next).copied() {
+/// Returns whether the finding is the root cause's rule on any node, or is explained by it.
+fn is_explained_by(status: &ClusterStatus, key: &FindingKey, root: &str) -> bool {
+    let mut queue = vec![key];
+    let mut index = 0;
+    while let Some(key) = queue.get(index).copied() {
         if key.rule == root {
             return true;
         }
-        let causes = status.findings.iter().filter(|one| one.key == *key).flat_map(|one| &one.explained_by);
-        let causes: Vec<&FindingKey> = causes.filter(|cause| !behind.contains(cause)).collect();
-        behind.extend(causes);
-        next += 1;
+        let causes =
+            status.findings.iter().filter(|finding| finding.key == *key).flat_map(|finding| &finding.explained_by);
+        let causes: Vec<&FindingKey> = causes.filter(|cause| !queue.contains(cause)).collect();
+        queue.extend(causes);
+        index += 1;
     }
     false
 }
 
-/// The begin of the trouble, Unix milliseconds: of the outage, or of the first loss in any incident, or of the first
-/// risk. None if the cluster is healthy.
-fn began(state: Level, status: &ClusterStatus) -> Option<i64> {
-    let found = |key: &FindingKey| status.findings.iter().find(|finding| finding.key == *key);
-    let first = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.since.0).min();
-    if state == Level::Outage {
+/// Returns when the problem began, in Unix milliseconds: the start of the outage, else the first failure in any
+/// incident, else the first risk. `None` if the cluster is healthy.
+fn problem_start_ms(state: HealthLevel, status: &ClusterStatus) -> Option<i64> {
+    let find_finding = |key: &FindingKey| status.findings.iter().find(|finding| finding.key == *key);
+    let earliest = |findings: &mut dyn Iterator<Item = &Finding>| findings.map(|finding| finding.since.0).min();
+    if state == HealthLevel::Outage {
         // A status that was rebuilt from an older journal has only its findings.
         return status.outage.map(|outage| outage.started_at).or(status.outage_evidence_since()).map(|began| began.0);
     }
     // What is new after an action is an incident of its own, but the cluster has been unhealthy for longer.
-    let began = |incident: &Incident| {
+    let incident_start = |incident: &Incident| {
         let opened = status.now.wall.before(status.now.mono.since(incident.opened_at)).0;
-        let lost = |finding: &&Finding| finding.class.is_failure();
-        first(&mut incident.findings.iter().filter_map(found).filter(lost)).map(|since| since.min(opened))
+        let is_failure = |finding: &&Finding| finding.class.is_failure();
+        earliest(&mut incident.findings.iter().filter_map(find_finding).filter(is_failure))
+            .map(|since| since.min(opened))
     };
-    let risk = || first(&mut status.findings.iter().filter(|finding| finding.class == Severity::Risk));
-    status.incidents.iter().filter_map(began).min().or_else(risk)
+    let risk = || earliest(&mut status.findings.iter().filter(|finding| finding.class == Severity::Risk));
+    status.incidents.iter().filter_map(incident_start).min().or_else(risk)
 }
 
 #[cfg(test)]

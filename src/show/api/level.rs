@@ -1,6 +1,6 @@
-//! The state of a cluster, or of a part of it, in one word. Every screen, metric and exit code uses this word.
+//! The health level of a cluster or of a part of it. Used by every view, metric and exit code.
 //!
-//! Left out: the sentence that says what is wrong (`headline`).
+//! The sentence that says what is wrong is built in `headline`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,44 +14,46 @@ use serde::{Deserialize, Serialize};
 /// The state of a cluster or a part of it. Of several findings, the greatest level is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Level {
+#[serde(rename = "Level")]
+pub enum HealthLevel {
     /// Nothing is wrong, and every probe was answered.
-    Well,
+    #[serde(rename = "well")]
+    Healthy,
     /// An outage cannot be excluded.
     Unknown,
     /// Nothing is lost, but something may be lost soon.
     Risk,
-    /// A node no longer does its part. The other nodes serve.
+    /// A node has failed. The other nodes still serve.
     Degraded,
     /// Nobody can read, nobody can write, or nothing makes progress.
     Outage,
 }
 
-impl Level {
-    /// Every level.
-    pub const ALL: [Level; 5] = [Level::Well, Level::Unknown, Level::Risk, Level::Degraded, Level::Outage];
+impl HealthLevel {
+    pub const ALL: [HealthLevel; 5] =
+        [HealthLevel::Healthy, HealthLevel::Unknown, HealthLevel::Risk, HealthLevel::Degraded, HealthLevel::Outage];
 
-    /// The word in the journal, in JSON, in a metric's label and in a style sheet.
+    /// Returns the name used in the journal, in JSON, in metric labels and in the style sheet.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Level::Well => "well",
-            Level::Unknown => "unknown",
-            Level::Risk => "risk",
-            Level::Degraded => "degraded",
-            Level::Outage => "outage",
+            HealthLevel::Healthy => "well",
+            HealthLevel::Unknown => "unknown",
+            HealthLevel::Risk => "risk",
+            HealthLevel::Degraded => "degraded",
+            HealthLevel::Outage => "outage",
         }
     }
 
-    /// The word for people.
+    /// Returns the display name.
     #[must_use]
     pub fn title(self) -> &'static str {
         match self {
-            Level::Well => "Healthy",
-            Level::Unknown => "Unknown",
-            Level::Risk => "At risk",
-            Level::Degraded => "Degraded",
-            Level::Outage => "Outage",
+            HealthLevel::Healthy => "Healthy",
+            HealthLevel::Unknown => "Unknown",
+            HealthLevel::Risk => "At risk",
+            HealthLevel::Degraded => "Degraded",
+            HealthLevel::Outage => "Outage",
         }
     }
 
@@ -59,93 +61,94 @@ impl Level {
     #[must_use]
     pub fn urgency(self) -> u8 {
         match self {
-            Level::Well => 0,
-            Level::Risk => 1,
-            Level::Degraded => 2,
-            Level::Unknown => 3,
-            Level::Outage => 4,
+            HealthLevel::Healthy => 0,
+            HealthLevel::Risk => 1,
+            HealthLevel::Degraded => 2,
+            HealthLevel::Unknown => 3,
+            HealthLevel::Outage => 4,
         }
     }
 
-    /// The level with this name.
+    /// Returns the level with this name.
     #[must_use]
-    pub fn named(name: &str) -> Option<Level> {
-        Level::ALL.into_iter().find(|level| level.name() == name)
+    pub fn from_name(name: &str) -> Option<HealthLevel> {
+        HealthLevel::ALL.into_iter().find(|level| level.name() == name)
     }
 
-    /// Its sign, because colour alone must not show a level.
+    /// Returns the level's symbol. Colour alone must not convey a level.
     #[must_use]
-    pub fn sign(self) -> &'static str {
+    pub fn symbol(self) -> &'static str {
         match self {
-            Level::Well => "✓",
-            Level::Unknown => "?",
-            Level::Risk => "!",
-            Level::Degraded => "▼",
-            Level::Outage => "✗",
+            HealthLevel::Healthy => "✓",
+            HealthLevel::Unknown => "?",
+            HealthLevel::Risk => "!",
+            HealthLevel::Degraded => "▼",
+            HealthLevel::Outage => "✗",
         }
     }
 
-    /// The level of an open finding; none for advice, and for a rule that this program does not know.
+    /// Returns the level of an open finding, or `None` for advice and for unknown rules.
     #[must_use]
-    pub fn of_rule(rule: &str) -> Option<Level> {
+    pub fn from_rule(rule: &str) -> Option<HealthLevel> {
         match diagnosis::find_rule(rule)?.class {
-            Severity::Outage => Some(Level::Outage),
-            Severity::Degraded(_) => Some(Level::Degraded),
-            Severity::Risk => Some(Level::Risk),
+            Severity::Outage => Some(HealthLevel::Outage),
+            Severity::Degraded(_) => Some(HealthLevel::Degraded),
+            Severity::Risk => Some(HealthLevel::Risk),
             Severity::Advice => None,
         }
     }
 
-    /// The state of a whole cluster. Service decides: if every node has lost its API server, that is an outage; if some
-    /// node still has it, the cluster is degraded. An outage that cannot be excluded goes before a degraded state. A
-    /// finding that comes and goes counts in full only while it is present. What is not configured does not make the
-    /// state unknown, if defib monitors etcd or the API servers.
+    /// Returns the level of a whole cluster. Availability decides: the loss of all API servers is an outage, and the
+    /// loss of some is degraded. An outage that cannot be ruled out takes precedence over degraded. A flapping finding
+    /// counts fully only while it is present. Unconfigured probes do not make the level unknown, provided that etcd or
+    /// the API servers are monitored.
     #[must_use]
-    pub fn of(status: &ClusterStatus) -> Level {
-        let unknown = status.unknown.iter().any(|one| one.class == Severity::Outage && !one.is_not_configured())
-            || !status.monitors(StackLayer::Etcd) && !status.monitors(StackLayer::Apiserver);
+    pub fn from_status(status: &ClusterStatus) -> HealthLevel {
+        let is_unknown =
+            status.unknown.iter().any(|unknown| unknown.class == Severity::Outage && !unknown.is_not_configured())
+                || !status.monitors(StackLayer::Etcd) && !status.monitors(StackLayer::Apiserver);
         if status.self_isolated {
             // defib's own network is broken, so its failed probes show nothing about the cluster.
-            Level::Unknown
+            HealthLevel::Unknown
         } else if status.outage_evidence_since().is_some() {
-            Level::Outage
-        } else if unknown {
-            Level::Unknown
+            HealthLevel::Outage
+        } else if is_unknown {
+            HealthLevel::Unknown
         } else if status.has_failure() {
-            Level::Degraded
+            HealthLevel::Degraded
         } else if status.findings.iter().any(|finding| finding.class == Severity::Risk) {
-            Level::Risk
+            HealthLevel::Risk
         } else {
-            Level::Well
+            HealthLevel::Healthy
         }
     }
 }
 
-/// No node has a working API server.
-pub(super) fn no_api(status: &ClusterStatus) -> bool {
-    apis_left(status) == Some(0)
+/// Returns whether no node has a working API server.
+pub(super) fn all_apiservers_down(status: &ClusterStatus) -> bool {
+    working_apiserver_count(status) == Some(0)
 }
 
-/// How many nodes still have a working API server; none: no node has lost it.
-pub(super) fn apis_left(status: &ClusterStatus) -> Option<usize> {
-    let nodes = apis_lost(status);
+/// Returns the number of working API servers, or `None` if none has failed.
+pub(super) fn working_apiserver_count(status: &ClusterStatus) -> Option<usize> {
+    let nodes = failed_apiservers(status);
     (!nodes.is_empty()).then(|| status.node_metrics.len().saturating_sub(nodes.len()))
 }
 
-/// The nodes whose API server is lost.
-pub(super) fn apis_lost(status: &ClusterStatus) -> BTreeSet<&NodeName> {
-    let lost = status.present_findings().filter(|finding| finding.class == Severity::Degraded(NodeLoss::Api));
-    lost.filter_map(|finding| finding.key.subject.node()).collect()
+/// Returns the nodes whose API server has failed.
+pub(super) fn failed_apiservers(status: &ClusterStatus) -> BTreeSet<&NodeName> {
+    let failed = status.present_findings().filter(|finding| finding.class == Severity::Degraded(NodeLoss::Api));
+    failed.filter_map(|finding| finding.key.subject.node()).collect()
 }
 
 /// Whether an API server is in an unknown state, and may be lost.
-pub(super) fn apis_unknown(status: &ClusterStatus) -> bool {
-    let lost = apis_lost(status);
-    let unknown = status.unknown.iter().filter(|one| one.class == Severity::Degraded(NodeLoss::Api));
-    unknown.filter_map(|one| one.key.subject.node()).any(|node| !lost.contains(node))
+pub(super) fn has_unknown_apiserver(status: &ClusterStatus) -> bool {
+    let failed = failed_apiservers(status);
+    let unknown = status.unknown.iter().filter(|finding| finding.class == Severity::Degraded(NodeLoss::Api));
+    unknown.filter_map(|finding| finding.key.subject.node()).any(|node| !failed.contains(node))
 }
 
-impl fmt::Display for Level {
+impl fmt::Display for HealthLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
@@ -163,7 +166,7 @@ mod tests {
     use super::*;
 
     /// Three nodes with these findings; an empty node name stands for the cluster.
-    fn cluster(open: &[(&'static str, &str)], unclear: &[&'static str]) -> ClusterStatus {
+    fn status_with(open: &[(&'static str, &str)], unknown_rules: &[&'static str]) -> ClusterStatus {
         let key = |rule, node: &str| FindingKey {
             rule,
             subject: if node.is_empty() { FindingSubject::Cluster } else { FindingSubject::Node(node.to_owned()) },
@@ -187,48 +190,48 @@ mod tests {
         let nodes = ["cp1", "cp2", "cp3"].map(|node| (node.to_owned(), NodeMetrics::default()));
         ClusterStatus {
             findings: open.iter().map(finding).collect(),
-            unknown: unclear.iter().map(unknown).collect(),
+            unknown: unknown_rules.iter().map(unknown).collect(),
             node_metrics: BTreeMap::from(nodes),
             ..ClusterStatus::default()
         }
     }
 
     #[test]
-    fn service_decides_and_a_lost_copy_is_no_outage() {
+    fn availability_decides_and_one_lost_replica_is_not_an_outage() {
         let down = |node| ("apiserver-down", node);
         for (open, unknown, level) in [
-            (vec![], vec![], Level::Well),
-            (vec![("etcd-even-voters", "")], vec![], Level::Well),
-            (vec![("etcd-near-quota", "cp1")], vec![], Level::Risk),
-            (vec![down("cp1")], vec![], Level::Degraded),
-            (vec![down("cp1"), ("machine-unreachable", "cp2")], vec!["apiserver-down"], Level::Degraded),
-            (vec![down("cp1")], vec!["etcd-quorum-lost"], Level::Unknown),
-            (vec![down("cp1"), ("machine-unreachable", "cp2"), ("apiserver-hung", "cp3")], vec![], Level::Outage),
-            (vec![down("cp1"), ("kubelet-down", "cp2"), ("kubelet-down", "cp3")], vec![], Level::Degraded),
-            (vec![("scheduler-down", "")], vec![], Level::Outage),
-            (vec![("vip-lost", "")], vec!["etcd-quorum-lost"], Level::Outage),
-            (vec![("etcd-no-space", "")], vec![], Level::Outage),
+            (vec![], vec![], HealthLevel::Healthy),
+            (vec![("etcd-even-voters", "")], vec![], HealthLevel::Healthy),
+            (vec![("etcd-near-quota", "cp1")], vec![], HealthLevel::Risk),
+            (vec![down("cp1")], vec![], HealthLevel::Degraded),
+            (vec![down("cp1"), ("machine-unreachable", "cp2")], vec!["apiserver-down"], HealthLevel::Degraded),
+            (vec![down("cp1")], vec!["etcd-quorum-lost"], HealthLevel::Unknown),
+            (vec![down("cp1"), ("machine-unreachable", "cp2"), ("apiserver-hung", "cp3")], vec![], HealthLevel::Outage),
+            (vec![down("cp1"), ("kubelet-down", "cp2"), ("kubelet-down", "cp3")], vec![], HealthLevel::Degraded),
+            (vec![("scheduler-down", "")], vec![], HealthLevel::Outage),
+            (vec![("vip-lost", "")], vec!["etcd-quorum-lost"], HealthLevel::Outage),
+            (vec![("etcd-no-space", "")], vec![], HealthLevel::Outage),
         ] {
-            assert_eq!(Level::of(&cluster(&open, &unknown)), level, "{open:?} {unknown:?}");
+            assert_eq!(HealthLevel::from_status(&status_with(&open, &unknown)), level, "{open:?} {unknown:?}");
         }
     }
 
     #[test]
-    fn an_outage_that_comes_and_goes_counts_while_it_is_there() {
-        let mut status = cluster(&[("etcd-quorum-lost", ""), ("apiserver-down", "cp1")], &[]);
-        assert_eq!(Level::of(&status), Level::Outage);
+    fn flapping_outage_counts_only_while_present() {
+        let mut status = status_with(&[("etcd-quorum-lost", ""), ("apiserver-down", "cp1")], &[]);
+        assert_eq!(HealthLevel::from_status(&status), HealthLevel::Outage);
         let cut_off = ClusterStatus { self_isolated: true, ..status.clone() };
-        assert_eq!(Level::of(&cut_off), Level::Unknown, "it fails on our side");
+        assert_eq!(HealthLevel::from_status(&cut_off), HealthLevel::Unknown, "it fails on our side");
         status.flapping_absent.insert(status.findings[0].key.clone());
-        assert_eq!(Level::of(&status), Level::Degraded);
+        assert_eq!(HealthLevel::from_status(&status), HealthLevel::Degraded);
     }
 
     #[test]
-    fn every_level_has_a_name_of_its_own_that_is_read_back() {
-        for level in Level::ALL {
-            assert_eq!(Level::named(level.name()), Some(level));
+    fn level_names_round_trip() {
+        for level in HealthLevel::ALL {
+            assert_eq!(HealthLevel::from_name(level.name()), Some(level));
             assert_eq!(serde_json::to_value(level).expect("a word"), level.name());
         }
-        assert_eq!(Level::named("fine"), None);
+        assert_eq!(HealthLevel::from_name("fine"), None);
     }
 }

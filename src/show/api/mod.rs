@@ -1,7 +1,8 @@
-//! The one versioned shape of everything that programs read: `--output json`, the socket and the listener.
+//! The versioned JSON types of all machine-readable output: `--output json`, the socket and the listener.
 //!
-//! It is made from `Status`, observations and journal rows, never the other way round. [`State`] is the state of a
-//! cluster on every screen, [`Check`] adds what one look has, [`Answer`] is a daemon's answer to a command.
+//! They are built from `Status`, observations and journal rows, never the other way round. [`ClusterStateJson`] is a
+//! cluster's state in every view, [`CheckReport`] adds the results of a one-off check, and [`CommandResponse`] is the
+//! daemon's response to a command.
 
 use defib_engine::blocker::{Blocker, UnblockCondition};
 use defib_engine::finding::FindingKey;
@@ -12,228 +13,246 @@ use defib_journal::body;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-mod answer;
 mod audit;
-mod blocked;
+mod blockers;
 mod cell;
 mod check;
 mod command;
-mod figures;
+mod context;
 mod headline;
 mod level;
-mod missing;
+mod missing_credentials;
+mod node_metrics;
 mod postmortem;
 mod reason;
-mod restoration;
+mod response;
+mod restore_plan;
 mod state;
-mod watched;
 mod workers;
 
-pub use answer::{Answer, Offer, Said, offered};
-pub use audit::{Advice, Written, ship_logs};
-pub use blocked::{aside, blockers, distance, shown};
-pub(crate) use cell::{Cell, blames};
-pub use check::check;
-pub use check::{Check, Probe};
-pub use command::{CommandRequest, OTHERWISE, ROOT, socket};
-pub use figures::Figures;
-pub use headline::Headline;
-pub(crate) use headline::{NOT_KNOWN, TO_FIND_OUT, is_early, is_symptom};
-pub use headline::{OutagePeriod, RECOVER, Sure, headline, steps};
-pub use level::Level;
-pub use missing::Missing;
-pub use missing::missing;
-pub use postmortem::{Brief, Postmortem, Statement};
-pub use reason::{NotKnown, Until};
-pub(crate) use restoration::made as restoration;
-pub use restoration::{Copy, Restoration, Typed};
-pub use state::{Chain, Harm, Limit, Open, PauseEntry, Proposed, Record, Route, Run, Source, State, record};
-pub use state::{Frame, state};
-pub(crate) use watched::About;
-pub use watched::Watched;
-pub use workers::Workers;
+pub use audit::{AdviceJson, IacSnippet, add_log_shipping_advice};
+pub use blockers::{blocker_counts, display_blockers, distinct_blockers, is_inapplicable};
+pub(crate) use cell::{StatusCell, is_layer_fault};
+pub use check::build_check_report;
+pub use check::{CheckReport, ProbeResultJson};
+pub use command::{API_PATH_PREFIX, CONFIG_MISMATCH_HINT, CommandRequest, socket_path};
+pub(crate) use context::TextContext;
+pub use context::WatchedCluster;
+pub use headline::ClusterHeadline;
+pub use headline::{CauseConfidence, OutagePeriodJson, RECOVER_STEP_PREFIX, build_headline, finding_steps};
+pub(crate) use headline::{HINT_SEPARATOR, IMPACT_UNKNOWN, is_early, is_symptom};
+pub use level::HealthLevel;
+pub use missing_credentials::MissingCredential;
+pub use missing_credentials::missing_credentials;
+pub use node_metrics::NodeMetricsJson;
+pub use postmortem::{IncidentBrief, IncidentReport, ReportStatement};
+pub use reason::{UnblockConditionJson, UnknownReasonJson};
+pub use response::{CommandOutcome, CommandResponse, OfferedPlanJson, preview_to_json};
+pub(crate) use restore_plan::build_restore_plan;
+pub use restore_plan::{EtcdDataCopyJson, RestoreCommand, RestorePlanJson};
+pub use state::{
+    ActiveRunJson, ApiRouteJson, ClusterStateJson, EventRecordJson, HarmJson, IncidentJson, OpenFindingJson,
+    PauseEntry, ProposedRunJson, RunLimitJson, StateSource, record_to_json,
+};
+pub use state::{StateContext, build_cluster_state};
+pub use workers::WorkersJson;
 
-/// The version of every shape here. Within a version, fields may be added, but never renamed or removed.
-pub const VERSION: u32 = 1;
+/// The API version. Within a version, fields may be added, but never renamed or removed.
+pub const API_VERSION: u32 = 1;
 
-/// The notice for everybody who reads output about a model.
-pub const MODEL: &str = "MODEL: a rehearsal on a simulated cluster. Nothing here is real";
+/// The notice shown with all output about a simulated cluster.
+pub const SIMULATION_NOTICE: &str = "MODEL: a rehearsal on a simulated cluster. Nothing here is real";
 
-/// A finding's name with its scope: a node, or `cluster`.
+/// Identifies a finding by its name and its scope: a node, or `cluster`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Named {
+#[serde(rename = "Named")]
+pub struct FindingKeyJson {
     /// The finding.
     pub finding: String,
     /// The node, or `cluster`.
     pub scope: String,
 }
 
-impl From<&FindingKey> for Named {
-    fn from(key: &FindingKey) -> Named {
-        Named { finding: key.rule.to_owned(), scope: key.subject.to_string() }
+impl From<&FindingKey> for FindingKeyJson {
+    fn from(key: &FindingKey) -> FindingKeyJson {
+        FindingKeyJson { finding: key.rule.to_owned(), scope: key.subject.to_string() }
     }
 }
 
-impl From<&body::FindingRef> for Named {
-    fn from(named: &body::FindingRef) -> Named {
-        Named { finding: named.finding.clone(), scope: named.scope.clone() }
+impl From<&body::FindingRef> for FindingKeyJson {
+    fn from(key: &body::FindingRef) -> FindingKeyJson {
+        FindingKeyJson { finding: key.finding.clone(), scope: key.scope.clone() }
     }
 }
 
 /// A condition whose state is unknown.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unknown {
+#[serde(rename = "Unknown")]
+pub struct UnknownFindingJson {
     /// Its name and scope.
     #[serde(flatten)]
-    pub key: Named,
+    pub key: FindingKeyJson,
     /// Its layer.
     pub layer: String,
     /// The class that it would have: `outage`, `degraded`, `risk` or `advice`.
     #[serde(default)]
     pub class: String,
-    /// Why.
-    pub why: String,
-    /// The reason for programs: its `kind`, and the probe, node or age that belongs to it.
+    /// Why its state is unknown.
+    #[serde(rename = "why")]
+    pub message: String,
+    /// The machine-readable reason: its `kind`, and the related probe, node or age.
     #[serde(default)]
-    pub reason: NotKnown,
+    pub reason: UnknownReasonJson,
 }
 
-impl Unknown {
-    /// Something may be lost, not only at risk.
-    pub(crate) fn hurts(&self) -> bool {
-        hurts(&self.class)
+impl UnknownFindingJson {
+    /// Returns whether the condition would be degraded or an outage, not only a risk.
+    pub(crate) fn is_degraded_or_worse(&self) -> bool {
+        is_degraded_or_worse(&self.class)
     }
 }
 
-/// Whether a finding of this class is a loss, not only a risk.
-fn hurts(class: &str) -> bool {
-    Level::named(class) >= Some(Level::Degraded)
+/// Returns whether a finding of this class is degraded or an outage, not only a risk.
+fn is_degraded_or_worse(class: &str) -> bool {
+    HealthLevel::from_name(class) >= Some(HealthLevel::Degraded)
 }
 
-/// A playbook on a node.
+/// The evaluation of a playbook for one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plan {
+#[serde(rename = "Plan")]
+pub struct PlaybookPlanJson {
     /// The playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
     /// Only an operator's permission is missing.
-    pub would: bool,
+    #[serde(rename = "would")]
+    pub would_run: bool,
     /// It is not expected to run here: it is not armed, changes nothing, or has nothing to do on this node.
     #[serde(default)]
-    pub aside: bool,
+    #[serde(rename = "aside")]
+    pub inapplicable: bool,
     /// It was never tested on real components.
     #[serde(default)]
     pub unproven: bool,
     /// The checks that passed.
-    pub passed: Vec<CheckText>,
+    pub passed: Vec<PassedCheckJson>,
     /// The checks that block it.
-    pub holds: Vec<HoldText>,
+    #[serde(rename = "holds")]
+    pub blockers: Vec<BlockerJson>,
 }
 
 /// A check that passed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckText {
+#[serde(rename = "CheckText")]
+pub struct PassedCheckJson {
     /// The check.
     pub check: String,
-    /// Why, with its figures.
+    /// Why it passed, with the measured values.
     pub text: String,
-    /// The figures for programs, by name. Figures whose name ends in `_ms` are milliseconds.
+    /// The machine-readable values, by name. Values whose name ends in `_ms` are milliseconds.
     #[serde(default)]
-    pub figures: Value,
+    #[serde(rename = "figures")]
+    pub values: Value,
 }
 
-/// A block: a check that did not pass.
+/// A blocker: a check that did not pass.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HoldText {
+#[serde(rename = "HoldText")]
+pub struct BlockerJson {
     /// The check.
     pub check: String,
-    /// Why, with figures.
+    /// Why it did not pass, with the measured values.
     pub text: String,
-    /// The figures for programs, by name. Figures whose name ends in `_ms` are milliseconds.
+    /// The machine-readable values, by name. Values whose name ends in `_ms` are milliseconds.
     #[serde(default)]
-    pub figures: Value,
+    #[serde(rename = "figures")]
+    pub values: Value,
     /// How long it blocks, such as `until etcd-quorum-lost ends`.
-    pub lifts: String,
-    /// What kind of event ends the block, for programs.
-    pub lifted_by: LiftedBy,
-    /// What ends the block, for programs: its `kind`, and the finding, probe or time that belongs to it.
+    #[serde(rename = "lifts")]
+    pub unblock_text: String,
+    /// The machine-readable category of the event that unblocks it.
+    #[serde(rename = "lifted_by")]
+    pub unblocked_by: UnblockCategory,
+    /// The machine-readable unblock condition: its `kind`, and the related finding, probe or time.
     #[serde(default)]
-    pub until: Until,
+    pub until: UnblockConditionJson,
 }
 
-/// What kind of event ends a block.
+/// The category of the event that clears a blocker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum LiftedBy {
+#[serde(rename = "LiftedBy")]
+pub enum UnblockCategory {
     /// Time alone.
     Time,
     /// A change of the cluster, or of defib itself.
     Change,
-    /// A person must do something.
-    Person,
+    /// An operator must act.
+    #[serde(rename = "person")]
+    Operator,
 }
 
-impl From<&UnblockCondition> for LiftedBy {
-    fn from(lift: &UnblockCondition) -> LiftedBy {
-        match lift {
-            UnblockCondition::At(_) => LiftedBy::Time,
+impl From<&UnblockCondition> for UnblockCategory {
+    fn from(condition: &UnblockCondition) -> UnblockCategory {
+        match condition {
+            UnblockCondition::At(_) => UnblockCategory::Time,
             UnblockCondition::FindingCloses(_)
             | UnblockCondition::FreshProbe(_)
             | UnblockCondition::RunEnds
             | UnblockCondition::JournalWritable
             | UnblockCondition::NodeStateChange
-            | UnblockCondition::NotApplicable => LiftedBy::Change,
+            | UnblockCondition::NotApplicable => UnblockCategory::Change,
             UnblockCondition::OperatorChange
             | UnblockCondition::ModeChange
             | UnblockCondition::Approval
             | UnblockCondition::Ack
             | UnblockCondition::ProbeConfigured(_)
-            | UnblockCondition::PlaybookAllowed => LiftedBy::Person,
+            | UnblockCondition::PlaybookAllowed => UnblockCategory::Operator,
         }
     }
 }
 
-fn unknown(unknown: &defib_engine::status::UnknownCondition) -> Unknown {
-    Unknown {
-        key: Named::from(&unknown.key),
-        layer: unknown.layer.name().to_owned(),
-        class: unknown.class.name().to_owned(),
-        why: unknown.reason.to_string(),
-        reason: (&unknown.reason).into(),
+fn unknown_to_json(unknown_to_json: &defib_engine::status::UnknownCondition) -> UnknownFindingJson {
+    UnknownFindingJson {
+        key: FindingKeyJson::from(&unknown_to_json.key),
+        layer: unknown_to_json.layer.name().to_owned(),
+        class: unknown_to_json.class.name().to_owned(),
+        message: unknown_to_json.reason.to_string(),
+        reason: (&unknown_to_json.reason).into(),
     }
 }
 
-fn plan(decision: &PlaybookDecision, now: MonotonicTime) -> Plan {
+fn decision_to_json(decision: &PlaybookDecision, now: MonotonicTime) -> PlaybookPlanJson {
     let passed = decision.check_results.passed.iter();
-    Plan {
+    PlaybookPlanJson {
         playbook: decision.playbook.clone(),
         node: decision.node.clone(),
-        would: decision.would_run(),
-        aside: false,
+        would_run: decision.would_run(),
+        inapplicable: false,
         unproven: !decision.proof.is_sufficient(),
-        passed: passed.map(check_passed).collect(),
-        holds: decision.check_results.blockers.iter().map(|one| hold(one, now)).collect(),
+        passed: passed.map(passed_check_to_json).collect(),
+        blockers: decision.check_results.blockers.iter().map(|blocker| blocker_to_json(blocker, now)).collect(),
     }
 }
 
-fn check_passed((check, why): &(&'static str, engine::ReasonMessage)) -> CheckText {
-    CheckText { check: (*check).to_owned(), text: why.to_string(), figures: reason::figures(why) }
+fn passed_check_to_json((check, message): &(&'static str, engine::ReasonMessage)) -> PassedCheckJson {
+    PassedCheckJson { check: (*check).to_owned(), text: message.to_string(), values: reason::values_to_json(message) }
 }
 
-fn hold(hold: &Blocker, now: MonotonicTime) -> HoldText {
-    HoldText {
-        check: hold.check.to_owned(),
-        text: hold.reason.to_string(),
-        figures: reason::figures(&hold.reason),
-        lifts: hold.unblock_condition.describe(now),
-        lifted_by: (&hold.unblock_condition).into(),
-        until: Until::of(&hold.unblock_condition, now),
+fn blocker_to_json(blocker_to_json: &Blocker, now: MonotonicTime) -> BlockerJson {
+    BlockerJson {
+        check: blocker_to_json.check.to_owned(),
+        text: blocker_to_json.reason.to_string(),
+        values: reason::values_to_json(&blocker_to_json.reason),
+        unblock_text: blocker_to_json.unblock_condition.describe(now),
+        unblocked_by: (&blocker_to_json.unblock_condition).into(),
+        until: UnblockConditionJson::from_condition(&blocker_to_json.unblock_condition, now),
     }
 }
 
 /// Groups values by key. Keys keep the order in which they first appear.
-pub(crate) fn grouped<K: PartialEq, V>(items: impl Iterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {
+pub(crate) fn group_by_key<K: PartialEq, V>(items: impl Iterator<Item = (K, V)>) -> Vec<(K, Vec<V>)> {
     let mut groups: Vec<(K, Vec<V>)> = Vec::new();
     for (key, value) in items {
         match groups.iter_mut().find(|(known, _)| *known == key) {

@@ -1,22 +1,25 @@
-//! The report of an incident, for programs and for people who were not there.
+//! The data of an incident report, for API clients and for readers who were not involved.
 
 use serde::Serialize;
 
-use super::{Level, Named};
+use super::{FindingKeyJson, HealthLevel};
 
 /// The report of an incident, from the hour before it to the remaining work.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Postmortem {
-    /// [`VERSION`](super::VERSION).
+#[serde(rename = "Postmortem")]
+pub struct IncidentReport {
+    /// [`API_VERSION`](super::API_VERSION).
     pub version: u32,
-    /// It happened to a model: nothing in it is real.
-    pub model: bool,
+    /// The incident happened in a simulated cluster.
+    #[serde(rename = "model")]
+    pub simulated: bool,
     /// The cluster.
     pub cluster: String,
     /// The incident's id.
     pub incident: String,
     /// The worst state of the cluster during the incident.
-    pub worst: Level,
+    #[serde(rename = "worst")]
+    pub worst_level: HealthLevel,
     /// Unix milliseconds.
     pub began_ms: i64,
     /// Unix milliseconds; null: the incident was still open at the end of the journal.
@@ -24,62 +27,68 @@ pub struct Postmortem {
     /// The total time of outage.
     pub outage_ms: u64,
     /// The finding that no other finding explains; null: the journal no longer has it.
-    pub root: Option<Named>,
+    pub root: Option<FindingKeyJson>,
     /// The incident in a few sentences.
-    pub summary: Vec<Statement>,
-    /// The same in parts, for the page.
+    pub summary: Vec<ReportStatement>,
+    /// The summary in parts, for the web page.
     #[serde(skip)]
-    pub brief: Brief,
+    pub brief: IncidentBrief,
     /// What people could not do, and for how long.
-    pub impact: Vec<Statement>,
+    pub impact: Vec<ReportStatement>,
     /// The root with its evidence.
-    pub cause: Vec<Statement>,
-    /// The tree of causes: the finding that hurts most is first, and its causes are beneath it.
-    pub chain: Vec<Statement>,
+    pub cause: Vec<ReportStatement>,
+    /// The causal tree: the most severe finding is first, and its causes are nested under it.
+    pub chain: Vec<ReportStatement>,
     /// What changed in the hour before.
-    pub before: Vec<Statement>,
+    #[serde(rename = "before")]
+    pub preceding_changes: Vec<ReportStatement>,
     /// What happened, the oldest first.
-    pub timeline: Vec<Statement>,
+    pub timeline: Vec<ReportStatement>,
     /// What the machines logged. These lines are not in the journal, so they name no rows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub logged: Vec<Statement>,
+    #[serde(rename = "logged")]
+    pub node_logs: Vec<ReportStatement>,
     /// What defib did, and whether it helped.
-    pub done: Vec<Statement>,
+    #[serde(rename = "done")]
+    pub actions_taken: Vec<ReportStatement>,
     /// The playbooks that passed every safety check, and lacked only the mode or a permission; the earliest first.
     /// After the first repair, the later ones might not have been needed.
-    pub would_have_run: Vec<Statement>,
+    pub would_have_run: Vec<ReportStatement>,
     /// The playbooks that a safety check or a pause blocked.
-    pub not_done: Vec<Statement>,
+    #[serde(rename = "not_done")]
+    pub blocked_playbooks: Vec<ReportStatement>,
     /// What people still need to do.
-    pub to_do: Vec<Statement>,
+    #[serde(rename = "to_do")]
+    pub follow_ups: Vec<ReportStatement>,
     /// What the journal does not contain, or no longer contains.
-    pub gaps: Vec<Statement>,
+    pub gaps: Vec<ReportStatement>,
 }
 
-/// What people ask first about an incident. The summary is made of it.
+/// The key facts of an incident, from which the summary is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Brief {
+pub struct IncidentBrief {
     /// The outage, and how long it was.
-    pub happened: Statement,
-    /// Who was affected; none: the journal does not say.
-    pub affected: Option<Statement>,
+    pub what_happened: ReportStatement,
+    /// Who was affected, if the journal records it.
+    pub affected: Option<ReportStatement>,
     /// The cause without its evidence.
-    pub cause: Option<Statement>,
+    pub cause: Option<ReportStatement>,
     /// The change to look at first.
-    pub suspect: Option<Statement>,
+    pub suspect_change: Option<ReportStatement>,
     /// What defib did, and whether it is over.
-    pub course: Vec<Statement>,
+    pub resolution: Vec<ReportStatement>,
 }
 
-/// A sentence, and the rows that prove it.
+/// A sentence, and the journal rows that support it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Statement {
+#[serde(rename = "Statement")]
+pub struct ReportStatement {
     /// The time, Unix milliseconds; absent if the sentence is not about a single moment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at_ms: Option<i64>,
     /// The level of indentation: the statement belongs to the last one before it with a smaller number.
     pub depth: usize,
-    /// In words.
+    /// The sentence.
     pub text: String,
     /// The numbers of the journal's rows that prove it: at least one. Of many rows, only the first and the last.
     pub rows: Vec<i64>,

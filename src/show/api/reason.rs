@@ -1,4 +1,4 @@
-//! Reasons for programs: the content of a sentence as data.
+//! Machine-readable reasons: the content of a message as structured data.
 //!
 //! In JSON an object has its `kind` and the fields of that kind. Ages and spans are whole milliseconds; their names end
 //! in `_ms`.
@@ -15,9 +15,11 @@ use serde_json::{Map, Value, json};
 /// Why something is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum NotKnown {
+#[serde(rename = "NotKnown")]
+pub enum UnknownReasonJson {
     /// The probe is not configured.
-    NotAsked {
+    #[serde(rename = "not-asked")]
+    NotConfigured {
         /// The probe that would answer this.
         probe: String,
         /// The cause, if it is not a missing key in the configuration.
@@ -25,7 +27,8 @@ pub enum NotKnown {
         text: Option<String>,
     },
     /// The probe has no answer yet.
-    NotSeen {
+    #[serde(rename = "not-seen")]
+    NotObserved {
         /// The probe that would answer this.
         probe: String,
     },
@@ -39,7 +42,8 @@ pub enum NotKnown {
         limit_ms: u64,
     },
     /// defib itself could not send the probe, and says why.
-    OurSide {
+    #[serde(rename = "our-side")]
+    LocalError {
         /// The probe that would answer this.
         probe: String,
         /// What went wrong.
@@ -51,35 +55,42 @@ pub enum NotKnown {
         probe: String,
         /// The failure's name.
         failure: String,
-        /// The same in words.
+        /// The failure message.
         #[serde(default)]
         text: String,
     },
     /// One answer is not enough.
-    OneLook {
+    #[serde(rename = "one-look")]
+    SingleSample {
         /// The probe that would answer this.
         probe: String,
     },
     /// defib has not watched for long enough.
-    Early,
+    #[serde(rename = "early")]
+    TooEarly,
     /// The answer lacks a value that is needed.
-    Lacks {
+    #[serde(rename = "lacks")]
+    MissingValue {
         /// The probe that would answer this.
         probe: String,
-        /// The figures, by name.
-        figures: Value,
+        /// The values, by name.
+        #[serde(rename = "figures")]
+        values: Value,
     },
     /// The reason is about this node.
-    OfNode {
+    #[serde(rename = "of-node")]
+    ForNode {
         /// The node.
         node: String,
         /// What is unknown about it.
-        reason: Box<NotKnown>,
+        reason: Box<UnknownReasonJson>,
     },
-    /// Another reason, with its figures.
-    Untold {
-        /// The figures, by name.
-        figures: Value,
+    /// Another reason, with its values.
+    #[serde(rename = "untold")]
+    Described {
+        /// The values, by name.
+        #[serde(rename = "figures")]
+        values: Value,
     },
     /// A reason of another version of defib.
     #[default]
@@ -87,67 +98,72 @@ pub enum NotKnown {
     Other,
 }
 
-impl NotKnown {
-    /// The reason itself, without the node.
+impl UnknownReasonJson {
+    /// Returns the reason without the node wrapper.
     #[must_use]
-    pub fn bare(&self) -> &NotKnown {
+    pub fn innermost(&self) -> &UnknownReasonJson {
         match self {
-            NotKnown::OfNode { reason, .. } => reason.bare(),
+            UnknownReasonJson::ForNode { reason, .. } => reason.innermost(),
             reason => reason,
         }
     }
 }
 
-impl From<&UnknownReason> for NotKnown {
-    fn from(why: &UnknownReason) -> NotKnown {
+impl From<&UnknownReason> for UnknownReasonJson {
+    fn from(reason: &UnknownReason) -> UnknownReasonJson {
         let name = |probe: &ProbeKind| probe.name().to_owned();
-        match why {
-            UnknownReason::NotConfigured(probe) => NotKnown::NotAsked { probe: name(probe), text: None },
-            UnknownReason::ObserverSide { probe, cause } if why.unconfigured_probe().is_some() => {
-                NotKnown::NotAsked { probe: name(probe), text: Some(cause.to_string()) }
+        match reason {
+            UnknownReason::NotConfigured(probe) => UnknownReasonJson::NotConfigured { probe: name(probe), text: None },
+            UnknownReason::ObserverSide { probe, cause } if reason.unconfigured_probe().is_some() => {
+                UnknownReasonJson::NotConfigured { probe: name(probe), text: Some(cause.to_string()) }
             }
-            UnknownReason::NotObserved(probe) => NotKnown::NotSeen { probe: name(probe) },
+            UnknownReason::NotObserved(probe) => UnknownReasonJson::NotObserved { probe: name(probe) },
             UnknownReason::Stale { probe, age } => {
-                NotKnown::Stale { probe: name(probe), age_ms: ms(*age), limit_ms: ms(probe.max_age()) }
+                UnknownReasonJson::Stale { probe: name(probe), age_ms: to_ms(*age), limit_ms: to_ms(probe.max_age()) }
             }
-            UnknownReason::ObserverSide { probe, cause: why } => {
-                NotKnown::OurSide { probe: name(probe), text: why.to_string() }
+            UnknownReason::ObserverSide { probe, cause } => {
+                UnknownReasonJson::LocalError { probe: name(probe), text: cause.to_string() }
             }
             UnknownReason::Failed { probe, failure } => {
                 let (failure, text) = (failure.name().to_owned(), failure.to_string());
-                NotKnown::Failed { probe: name(probe), failure, text }
+                UnknownReasonJson::Failed { probe: name(probe), failure, text }
             }
-            UnknownReason::SingleSample(probe) => NotKnown::OneLook { probe: name(probe) },
-            UnknownReason::Pending(_) => NotKnown::Early,
-            UnknownReason::MissingData(probe, what) => NotKnown::Lacks { probe: name(probe), figures: figures(what) },
-            UnknownReason::OnNode(node, why) => {
-                NotKnown::OfNode { node: node.clone(), reason: Box::new(why.as_ref().into()) }
+            UnknownReason::SingleSample(probe) => UnknownReasonJson::SingleSample { probe: name(probe) },
+            UnknownReason::Pending(_) => UnknownReasonJson::TooEarly,
+            UnknownReason::MissingData(probe, message) => {
+                UnknownReasonJson::MissingValue { probe: name(probe), values: values_to_json(message) }
             }
-            UnknownReason::Undetermined(what) => NotKnown::Untold { figures: figures(what) },
+            UnknownReason::OnNode(node, inner) => {
+                UnknownReasonJson::ForNode { node: node.clone(), reason: Box::new(inner.as_ref().into()) }
+            }
+            UnknownReason::Undetermined(message) => UnknownReasonJson::Described { values: values_to_json(message) },
         }
     }
 }
 
-/// What would end a block.
+/// The condition that would clear a blocker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-pub enum Until {
+#[serde(rename = "Until")]
+pub enum UnblockConditionJson {
     /// Time alone.
     Time {
         /// How long it takes.
         in_ms: u64,
     },
     /// A finding ends.
-    Clears {
+    #[serde(rename = "clears")]
+    FindingClears {
         /// Its name.
         finding: String,
     },
     /// A probe gets an answer.
-    Answer {
+    #[serde(rename = "answer")]
+    ProbeSucceeds {
         /// Its name.
         probe: String,
     },
-    /// A person configures what a probe needs.
+    /// An operator configures what a probe needs.
     Configured {
         /// Its name.
         probe: String,
@@ -155,58 +171,67 @@ pub enum Until {
     /// The current repair ends.
     RunEnds,
     /// The journal can be written again.
-    Journal,
-    /// A person repairs something.
-    Person,
-    /// A person approves the repair.
+    #[serde(rename = "journal")]
+    JournalWritable,
+    /// An operator repairs something.
+    #[serde(rename = "person")]
+    Operator,
+    /// An operator approves the repair.
     Approval,
-    /// A person has checked the node, and runs `defib ack`.
+    /// An operator has checked the node, and runs `defib ack`.
     Acknowledgement,
     /// The node itself changes.
     NodeChanges,
     /// Nothing on this node: only another node can do it.
     AnotherNode,
     /// An operator arms the playbook.
-    Armed,
+    #[serde(rename = "armed")]
+    Allowed,
     /// An event of another version of defib.
     #[default]
     #[serde(other)]
     Other,
 }
 
-impl Until {
+impl UnblockConditionJson {
     /// Converts a `UnblockCondition`. Times are relative to `now`.
-    pub(super) fn of(lifts: &UnblockCondition, now: MonotonicTime) -> Until {
-        match lifts {
-            UnblockCondition::At(tick) => Until::Time { in_ms: ms(tick.since(now)) },
-            UnblockCondition::FindingCloses(finding) => Until::Clears { finding: (*finding).to_owned() },
-            UnblockCondition::FreshProbe(probe) => Until::Answer { probe: probe.name().to_owned() },
-            UnblockCondition::ProbeConfigured(probe) => Until::Configured { probe: probe.name().to_owned() },
-            UnblockCondition::RunEnds => Until::RunEnds,
-            UnblockCondition::JournalWritable => Until::Journal,
-            UnblockCondition::OperatorChange | UnblockCondition::ModeChange => Until::Person,
-            UnblockCondition::Approval => Until::Approval,
-            UnblockCondition::Ack => Until::Acknowledgement,
-            UnblockCondition::NodeStateChange => Until::NodeChanges,
-            UnblockCondition::NotApplicable => Until::AnotherNode,
-            UnblockCondition::PlaybookAllowed => Until::Armed,
+    pub(super) fn from_condition(condition: &UnblockCondition, now: MonotonicTime) -> UnblockConditionJson {
+        match condition {
+            UnblockCondition::At(tick) => UnblockConditionJson::Time { in_ms: to_ms(tick.since(now)) },
+            UnblockCondition::FindingCloses(finding) => {
+                UnblockConditionJson::FindingClears { finding: (*finding).to_owned() }
+            }
+            UnblockCondition::FreshProbe(probe) => {
+                UnblockConditionJson::ProbeSucceeds { probe: probe.name().to_owned() }
+            }
+            UnblockCondition::ProbeConfigured(probe) => {
+                UnblockConditionJson::Configured { probe: probe.name().to_owned() }
+            }
+            UnblockCondition::RunEnds => UnblockConditionJson::RunEnds,
+            UnblockCondition::JournalWritable => UnblockConditionJson::JournalWritable,
+            UnblockCondition::OperatorChange | UnblockCondition::ModeChange => UnblockConditionJson::Operator,
+            UnblockCondition::Approval => UnblockConditionJson::Approval,
+            UnblockCondition::Ack => UnblockConditionJson::Acknowledgement,
+            UnblockCondition::NodeStateChange => UnblockConditionJson::NodeChanges,
+            UnblockCondition::NotApplicable => UnblockConditionJson::AnotherNode,
+            UnblockCondition::PlaybookAllowed => UnblockConditionJson::Allowed,
         }
     }
 }
 
-/// The figures in a reason, by name.
-pub(super) fn figures(reason: &ReasonMessage) -> Value {
-    let named = |(name, figure): (&str, &MessageValue)| match figure {
+/// Returns a message's values as a JSON object.
+pub(super) fn values_to_json(reason: &ReasonMessage) -> Value {
+    let to_entry = |(name, value): (&str, &MessageValue)| match value {
         MessageValue::Text(text) => (name.to_owned(), json!(text)),
         MessageValue::Count(count) => (name.to_owned(), json!(count)),
-        MessageValue::Time(time) => (format!("{name}_ms"), json!(ms(*time))),
-        MessageValue::Unknown(why) => (name.to_owned(), json!(NotKnown::from(why))),
-        MessageValue::Reasons(_, reasons) => (name.to_owned(), reasons.iter().map(figures).collect()),
+        MessageValue::Time(time) => (format!("{name}_ms"), json!(to_ms(*time))),
+        MessageValue::Unknown(cause) => (name.to_owned(), json!(UnknownReasonJson::from(cause))),
+        MessageValue::Reasons(_, reasons) => (name.to_owned(), reasons.iter().map(values_to_json).collect()),
     };
-    Value::Object(reason.values().map(named).collect::<Map<_, _>>())
+    Value::Object(reason.values().map(to_entry).collect::<Map<_, _>>())
 }
 
-fn ms(time: Duration) -> u64 {
+fn to_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -217,13 +242,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn programs_get_figures_and_no_sentence() {
+    fn serializes_reasons_as_structured_values() {
         let stale = UnknownReason::Stale { probe: ProbeKind::EtcdStatus, age: Duration::from_millis(61_500) };
-        let of = json!(NotKnown::from(&stale.on_node(&"cp1".to_owned())));
-        assert_eq!(of["kind"], "of-node");
-        assert_eq!((&of["reason"]["probe"], &of["reason"]["age_ms"]), (&json!("etcd.status"), &json!(61_500)));
+        let value = json!(UnknownReasonJson::from(&stale.on_node(&"cp1".to_owned())));
+        assert_eq!(value["kind"], "of-node");
+        assert_eq!((&value["reason"]["probe"], &value["reason"]["age_ms"]), (&json!("etcd.status"), &json!(61_500)));
         let failed = UnknownReason::Failed { probe: ProbeKind::Vip, failure: ProbeFailure::Refused };
-        let said = ReasonMessage::new(
+        let message = ReasonMessage::new(
             "{node} waits {left}: {why}",
             vec![
                 ("node", MessageValue::Text("cp1".to_owned())),
@@ -231,11 +256,15 @@ mod tests {
                 ("why", MessageValue::Unknown(failed)),
             ],
         );
-        let why = json!({ "kind": "failed", "probe": "vip", "failure": "refused", "text": "connection refused" });
-        assert_eq!(figures(&said), json!({ "node": "cp1", "left_ms": 2_000, "why": why }));
-        let until = json!(Until::of(&UnblockCondition::At(MonotonicTime(1_500)), MonotonicTime(500)));
+        let reason = json!({ "kind": "failed", "probe": "vip", "failure": "refused", "text": "connection refused" });
+        assert_eq!(values_to_json(&message), json!({ "node": "cp1", "left_ms": 2_000, "why": reason }));
+        let until = json!(UnblockConditionJson::from_condition(
+            &UnblockCondition::At(MonotonicTime(1_500)),
+            MonotonicTime(500)
+        ));
         assert_eq!(until, json!({ "kind": "time", "in_ms": 1_000 }));
-        let later: Until = serde_json::from_value(json!({ "kind": "moon-is-full", "in_ms": 5 })).unwrap();
-        assert_eq!(later, Until::Other);
+        let later: UnblockConditionJson =
+            serde_json::from_value(json!({ "kind": "moon-is-full", "in_ms": 5 })).unwrap();
+        assert_eq!(later, UnblockConditionJson::Other);
     }
 }

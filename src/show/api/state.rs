@@ -1,4 +1,4 @@
-//! The state of one cluster, which every screen, page and message shows, and the daemon's latest records.
+//! The state of one cluster, which every view and message shows, and the daemon's latest records.
 
 use std::collections::BTreeMap;
 
@@ -11,29 +11,32 @@ use defib_journal::{NewRecord, NoticeAck, RECORD_VERSION, RecordBody, body};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    About, Figures, Headline, Level, Named, Plan, Restoration, Unknown, VERSION, Watched, headline, restoration as made,
+    API_VERSION, ClusterHeadline, FindingKeyJson, HealthLevel, NodeMetricsJson, PlaybookPlanJson, RestorePlanJson,
+    TextContext, UnknownFindingJson, WatchedCluster, build_headline, build_restore_plan,
 };
 
 /// The state of one cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct State {
-    /// [`VERSION`].
+#[serde(rename = "State")]
+pub struct ClusterStateJson {
+    /// [`API_VERSION`].
     pub version: u32,
-    /// The id of the defib process. It changes when defib restarts. One look has none.
+    /// The id of the defib process. It changes when defib restarts. A one-off check has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub process: String,
     /// The cluster.
     pub cluster: String,
-    /// It is a model: nothing in it is real.
+    /// The cluster is simulated.
     #[serde(default)]
-    pub model: bool,
+    #[serde(rename = "model")]
+    pub simulated: bool,
     /// Its nodes, in the configuration's order.
     pub nodes: Vec<String>,
     /// The state of the cluster, and what defib does about it.
     #[serde(flatten)]
-    pub headline: Headline,
-    /// `healthy`, `outage` or `unknown`: an older scale for scripts, in which every loss is an outage. defib itself
-    /// reads `state`.
+    pub headline: ClusterHeadline,
+    /// `healthy`, `outage` or `unknown`: an older scale for scripts, in which degraded counts as an outage. defib
+    /// itself reads `build_cluster_state`.
     pub verdict: String,
     /// When the loop last ran, Unix milliseconds.
     pub as_of_ms: i64,
@@ -42,49 +45,54 @@ pub struct State {
     /// `observe`, `ask` or `act`.
     pub mode: String,
     /// The playbooks that may run in mode act.
-    pub armed: Vec<String>,
+    #[serde(rename = "armed")]
+    pub allowed_playbooks: Vec<String>,
     /// Why defib never starts anything here; none: it has a journal.
     pub without_journal: Option<String>,
     /// Why defib starts nothing here by itself, whatever the mode: a credential that cannot be read; null: there is
     /// none.
     #[serde(default)]
-    pub only_observed: Option<String>,
+    #[serde(rename = "only_observed")]
+    pub observe_only_reason: Option<String>,
     /// defib's own network is broken: its probes show nothing about the cluster.
     #[serde(default)]
     pub cut_off: bool,
     /// The root of the worst incident.
-    pub root: Option<Named>,
+    pub root: Option<FindingKeyJson>,
     /// The open incidents, the oldest first.
-    pub incidents: Vec<Chain>,
-    /// The open findings, from the ground up.
-    pub findings: Vec<Open>,
-    /// The measured figures of each node; null is unknown.
+    pub incidents: Vec<IncidentJson>,
+    /// The open findings, lowest layer first.
+    pub findings: Vec<OpenFindingJson>,
+    /// The metrics of each node; null is unknown.
     #[serde(default)]
-    pub figures: BTreeMap<String, Figures>,
-    /// The nodes that are no control planes; null: there are none, or defib may not see them.
+    #[serde(rename = "figures")]
+    pub metrics: BTreeMap<String, NodeMetricsJson>,
+    /// The worker nodes; null: there are none, or defib may not see them.
     #[serde(default)]
-    pub workers: Option<super::Workers>,
+    pub workers: Option<super::WorkersJson>,
     /// Conditions whose state is unknown.
-    pub unknown: Vec<Unknown>,
+    pub unknown: Vec<UnknownFindingJson>,
     /// What each playbook would do, or what blocks it; the nearest first.
-    pub decisions: Vec<Plan>,
+    pub decisions: Vec<PlaybookPlanJson>,
     /// Every window of every playbook's limits; empty without a journal, because then the past runs are unknown.
     #[serde(default)]
-    pub limits: Vec<Limit>,
+    pub limits: Vec<RunLimitJson>,
     /// The current run.
-    pub run: Option<Run>,
+    pub run: Option<ActiveRunJson>,
     /// The run that waits for an operator's approval, in mode ask.
     #[serde(default)]
-    pub proposal: Option<Proposed>,
+    pub proposal: Option<ProposedRunJson>,
     /// How an operator would restore etcd; null: quorum is not lost, or enough voters answer.
     #[serde(default)]
-    pub restoration: Option<Restoration>,
+    #[serde(rename = "restoration")]
+    pub restore_plan: Option<RestorePlanJson>,
     /// What got worse after an action and is not acknowledged yet. Until then defib starts nothing more here.
     #[serde(default)]
-    pub harm: Option<Harm>,
-    /// Who has said "I have seen it" about this outage; null: nobody.
+    pub harm: Option<HarmJson>,
+    /// Who has acknowledged this outage; null: nobody.
     #[serde(default)]
-    pub seen: Option<NoticeAck>,
+    #[serde(rename = "seen")]
+    pub acknowledgement: Option<NoticeAck>,
     /// The pauses in force.
     pub pauses: Vec<PauseEntry>,
     /// The VIP; null: none is configured.
@@ -94,69 +102,75 @@ pub struct State {
     #[serde(default)]
     pub vip_holder: Option<String>,
     /// The route to a working API server.
-    pub route: Route,
+    pub route: ApiRouteJson,
     /// The journal can be written.
-    pub journal_answers: bool,
+    #[serde(rename = "journal_answers")]
+    pub journal_writable: bool,
     /// Where all this comes from.
     #[serde(skip)]
-    pub source: Source,
+    pub source: StateSource,
 }
 
 /// Where a state comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Source {
+pub enum StateSource {
     /// A running daemon.
     #[default]
     Daemon,
-    /// One look, which cannot know since when something is wrong.
-    Look,
-    /// The journal, with what the daemon showed last. An older version did not write that.
+    /// A one-off check, which cannot know when a problem began.
+    OneOffCheck,
+    /// The journal, with the daemon's last published state. Older versions did not record that state.
     Journal(Option<Box<body::StateBody>>),
 }
 
-impl State {
-    /// What the daemon showed last, if this state comes from its journal.
+impl ClusterStateJson {
+    /// Returns the daemon's last published state, if this state comes from the journal.
     pub(crate) fn recorded(&self) -> Option<&body::StateBody> {
-        if let Source::Journal(shown) = &self.source { shown.as_deref() } else { None }
+        if let StateSource::Journal(recorded) = &self.source { recorded.as_deref() } else { None }
     }
 
-    /// Whether the engine has said anything about the cluster.
-    pub fn is_judged(&self) -> bool {
-        self.headline.state != Level::Unknown || !self.findings.is_empty() || !self.unknown.is_empty()
+    /// Returns whether the engine has evaluated the cluster.
+    pub fn is_evaluated(&self) -> bool {
+        self.headline.state != HealthLevel::Unknown || !self.findings.is_empty() || !self.unknown.is_empty()
     }
 
-    /// No loss is known, but one cannot be excluded.
-    pub fn is_blind(&self) -> bool {
-        let is_unanswered = |unknown: &Unknown| unknown.hurts() && super::cell::not_asked(unknown).is_none();
-        let unknown = self.headline.state == Level::Unknown || self.unknown.iter().any(is_unanswered);
-        unknown && !self.findings.iter().any(Open::hurts)
+    /// Returns whether no failure is known but one cannot be ruled out.
+    pub fn is_inconclusive(&self) -> bool {
+        let is_unanswered = |unknown: &UnknownFindingJson| {
+            unknown.is_degraded_or_worse() && super::cell::unconfigured_probe(unknown).is_none()
+        };
+        let unknown = self.headline.state == HealthLevel::Unknown || self.unknown.iter().any(is_unanswered);
+        unknown && !self.findings.iter().any(OpenFindingJson::is_degraded_or_worse)
     }
 
-    /// Fills the key `verdict`.
-    pub(crate) fn with_verdict(self) -> State {
-        let known = if self.findings.iter().any(Open::hurts) { "outage" } else { "healthy" };
-        State { verdict: if self.is_blind() { "unknown" } else { known }.to_owned(), ..self }
+    /// Sets `verdict`.
+    pub(crate) fn with_verdict(self) -> ClusterStateJson {
+        let known = if self.findings.iter().any(OpenFindingJson::is_degraded_or_worse) { "outage" } else { "healthy" };
+        ClusterStateJson { verdict: if self.is_inconclusive() { "unknown" } else { known }.to_owned(), ..self }
     }
 }
 
 /// What got worse after an action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Harm {
+#[serde(rename = "Harm")]
+pub struct HarmJson {
     /// The run of that action.
     pub run: String,
     /// Its playbook.
     pub playbook: String,
     /// The node.
     pub node: String,
-    /// What was lost, in words with figures.
+    /// What was lost, with the measured values.
     pub text: String,
     /// The command with which an operator who has checked the cluster allows defib to act again.
-    pub acknowledged_by: String,
+    #[serde(rename = "acknowledged_by")]
+    pub ack_command: String,
 }
 
 /// One sliding window of a playbook's limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Limit {
+#[serde(rename = "Limit")]
+pub struct RunLimitJson {
     /// The playbook.
     pub playbook: String,
     /// The node, or `cluster`.
@@ -164,7 +178,8 @@ pub struct Limit {
     /// Runs within the window.
     pub used: u32,
     /// The greatest number of runs.
-    pub of: u32,
+    #[serde(rename = "of")]
+    pub max_runs: u32,
     /// The length of the window in seconds.
     pub window_s: u64,
     /// When a full window has room again, in milliseconds; none: it has room now, or it never allows a run.
@@ -175,24 +190,27 @@ pub struct Limit {
 
 /// An open incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Chain {
+#[serde(rename = "Chain")]
+pub struct IncidentJson {
     /// Its id.
     pub incident: String,
     /// The finding that no other finding explains.
-    pub root: Named,
+    pub root: FindingKeyJson,
     /// How often it has returned, such as `again, the 12th time in 7m`; absent the first time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub again: Option<String>,
+    #[serde(rename = "again")]
+    pub recurrence: Option<String>,
     /// All its open findings.
-    pub findings: Vec<Named>,
+    pub findings: Vec<FindingKeyJson>,
 }
 
 /// An open finding with the time at which it opened.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Open {
+#[serde(rename = "Open")]
+pub struct OpenFindingJson {
     /// Its name and scope.
     #[serde(flatten)]
-    pub key: Named,
+    pub key: FindingKeyJson,
     /// Its layer.
     pub layer: String,
     /// `outage`, `degraded`, `risk` or `advice`.
@@ -202,26 +220,29 @@ pub struct Open {
     pub since_ms: i64,
     /// The evidence.
     pub text: String,
-    /// What a person can do about it, a line each.
+    /// What an operator can do about it, one line per step.
     #[serde(default)]
-    pub next: Vec<String>,
+    #[serde(rename = "next")]
+    pub next_steps: Vec<String>,
     /// The findings that explain it.
-    pub explained_by: Vec<Named>,
-    /// It comes and goes, and is absent at the moment.
+    pub explained_by: Vec<FindingKeyJson>,
+    /// It is flapping, and currently absent.
     #[serde(default)]
-    pub passing: bool,
+    #[serde(rename = "passing")]
+    pub flapping: bool,
 }
 
-impl Open {
-    /// Something is lost, not only at risk.
-    pub(crate) fn hurts(&self) -> bool {
-        super::hurts(&self.class)
+impl OpenFindingJson {
+    /// Returns whether the finding is degraded or an outage, not only a risk.
+    pub(crate) fn is_degraded_or_worse(&self) -> bool {
+        super::is_degraded_or_worse(&self.class)
     }
 }
 
 /// The current run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
+#[serde(rename = "Run")]
+pub struct ActiveRunJson {
     /// Its id.
     pub run: String,
     /// The playbook.
@@ -237,7 +258,8 @@ pub struct Run {
 
 /// A run that starts when an operator approves it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proposed {
+#[serde(rename = "Proposed")]
+pub struct ProposedRunJson {
     /// The run's id.
     pub run: String,
     /// The playbook.
@@ -248,12 +270,14 @@ pub struct Proposed {
     pub until_ms: i64,
     /// The command that approves it.
     #[serde(default)]
-    pub approved_by: String,
+    #[serde(rename = "approved_by")]
+    pub approve_command: String,
 }
 
 /// The route to a working API server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Route {
+#[serde(rename = "Route")]
+pub struct ApiRouteJson {
     /// Directly to a node, without the VIP.
     pub direct: bool,
     /// Since when it is direct; Unix milliseconds. None: it is not direct, or the journal has no time for it.
@@ -266,14 +290,14 @@ pub struct Route {
     pub server: Option<String>,
 }
 
-impl Route {
-    /// The route as the engine judges it.
-    pub(super) fn of(about: About<'_>, route: &defib_engine::route::ApiRoute) -> Route {
+impl ApiRouteJson {
+    /// Converts the engine's route.
+    pub(super) fn from_route(context: TextContext<'_>, route: &defib_engine::route::ApiRoute) -> ApiRouteJson {
         let server = |node: &String| {
-            let place = about.watched.nodes.iter().position(|name| name == node)?;
-            about.watched.servers.get(place).map(|server| format!("https://{server}"))
+            let index = context.cluster.nodes.iter().position(|name| name == node)?;
+            context.cluster.servers.get(index).map(|server| format!("https://{server}"))
         };
-        Route {
+        ApiRouteJson {
             direct: route.direct,
             direct_since_ms: route.direct_since.map(|since| since.0),
             ready: route.ready.clone(),
@@ -281,9 +305,9 @@ impl Route {
         }
     }
 
-    /// The first API server that is ready, and how to use it.
+    /// Describes the first ready API server and how to use it.
     #[must_use]
-    pub fn way(&self) -> Option<String> {
+    pub fn describe_access(&self) -> Option<String> {
         let server = self.server.as_ref().map(|server| match server.contains('[') {
             true => format!(" (`kubectl -s '{server}'`)"),
             false => format!(" (`kubectl -s {server}`)"),
@@ -294,7 +318,8 @@ impl Route {
 
 /// A record for clients that follow the events: `kind` and `body` are those of the journal's row.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Record {
+#[serde(rename = "Record")]
+pub struct EventRecordJson {
     /// Its number among all changes since the daemon started. A client asks for the records after this number.
     pub revision: u64,
     /// Unix milliseconds.
@@ -303,25 +328,24 @@ pub struct Record {
     pub cluster: String,
     /// The body's version.
     pub version: u32,
-    /// What it says.
+    /// The record's content.
     #[serde(flatten)]
     pub body: RecordBody,
 }
 
-/// Everything in a [`State`] that does not come from the engine: the configuration, and the age of the data.
+/// Everything in a [`ClusterStateJson`] that does not come from the engine: the configuration, and the age of the data.
 #[derive(Clone, Debug, Default)]
-pub struct Frame {
-    /// The process that judged the cluster.
+pub struct StateContext {
+    /// The ID of the process that evaluated the cluster.
     pub process: String,
-    /// The cluster as the configuration has it.
-    pub watched: Watched,
-    /// The cluster is a model.
-    pub model: bool,
-    /// The mode of the whole program.
+    pub cluster: WatchedCluster,
+    /// Whether the cluster is simulated.
+    pub simulated: bool,
+    /// The global mode.
     pub mode: OperatingMode,
     /// Why the daemon has no journal.
     pub without_journal: Option<String>,
-    /// When the cluster was judged, Unix milliseconds.
+    /// When the cluster was evaluated, in Unix milliseconds.
     pub as_of_ms: i64,
     /// How long ago that was.
     pub age_ms: u64,
@@ -329,105 +353,110 @@ pub struct Frame {
     pub now: MonotonicTime,
 }
 
-impl Frame {
-    /// The frame of a state at this time that no daemon shows.
-    pub fn of(about: About<'_>, now: ClockReading) -> Frame {
-        let (watched, mode) = (about.watched.clone(), about.mode);
-        Frame { watched, mode, as_of_ms: now.wall.0, now: now.mono, ..Frame::default() }
+impl StateContext {
+    /// Creates the context for a state that does not come from a daemon.
+    pub fn without_daemon(context: TextContext<'_>, now: ClockReading) -> StateContext {
+        let (cluster, mode) = (context.cluster.clone(), context.mode);
+        StateContext { cluster, mode, as_of_ms: now.wall.0, now: now.mono, ..StateContext::default() }
     }
 }
 
 /// Older data is shown as unknown instead of healthy: the loop runs at least once a second.
-const STALE_MS: u64 = 5_000;
+const STALE_AFTER_MS: u64 = 5_000;
 
-/// What is known of a cluster. A cluster that was never judged is unknown.
+/// Builds a cluster's state. A cluster that has not been evaluated is unknown.
 #[must_use]
-pub fn state(frame: Frame, status: Option<&ClusterStatus>) -> State {
-    let judged = status.is_some();
-    let about = frame.watched.about(frame.mode);
-    let mut headline = headline(about, status);
-    let unjudged = ClusterStatus::default();
-    let status = status.unwrap_or(&unjudged);
-    let stale = frame.age_ms > STALE_MS;
-    if stale && judged && headline.state != Level::Outage {
-        headline.state = Level::Unknown;
+pub fn build_cluster_state(state_context: StateContext, status: Option<&ClusterStatus>) -> ClusterStateJson {
+    let evaluated = status.is_some();
+    let context = state_context.cluster.text_context(state_context.mode);
+    let mut headline = build_headline(context, status);
+    let empty_status = ClusterStatus::default();
+    let status = status.unwrap_or(&empty_status);
+    let stale = state_context.age_ms > STALE_AFTER_MS;
+    if stale && evaluated && headline.state != HealthLevel::Outage {
+        headline.state = HealthLevel::Unknown;
         headline.sentence = "defib's loop stands still: what follows is old.".to_owned();
-        headline.affected = Some(super::NOT_KNOWN.to_owned());
+        headline.affected = Some(super::IMPACT_UNKNOWN.to_owned());
     }
     let mut findings: Vec<_> = status.findings.iter().collect();
     findings.sort_by_key(|finding| (finding.layer, finding.key.clone()));
-    let open = |finding: &Finding| Open {
-        key: Named::from(&finding.key),
+    let to_json = |finding: &Finding| OpenFindingJson {
+        key: FindingKeyJson::from(&finding.key),
         layer: finding.layer.name().to_owned(),
         class: finding.class.name().to_owned(),
         since_ms: finding.since.0,
         text: finding.evidence(status.now).into_owned(),
-        next: super::headline::steps_of(about, status, finding),
-        explained_by: finding.explained_by.iter().map(Named::from).collect(),
-        passing: status.flapping_absent.contains(&finding.key),
+        next_steps: super::headline::open_finding_steps(context, status, finding),
+        explained_by: finding.explained_by.iter().map(FindingKeyJson::from).collect(),
+        flapping: status.flapping_absent.contains(&finding.key),
     };
-    let findings = findings.into_iter().map(open).collect();
-    let names = frame.watched.nodes.iter().map(String::as_str);
-    let addresses = names.zip(frame.watched.addresses.iter().map(String::as_str)).collect();
-    let restoration = status.restore_plan.as_ref().map(|plan| made(plan, &addresses, frame.watched.talos));
-    let proposal = status.proposal.as_ref().map(|one| Proposed {
-        run: one.run.clone(),
-        playbook: one.playbook.clone(),
-        node: one.node.clone(),
-        until_ms: one.expires_at.0,
-        approved_by: about.command(&format!("defib approve {}", one.run)),
+    let findings = findings.into_iter().map(to_json).collect();
+    let names = state_context.cluster.nodes.iter().map(String::as_str);
+    let addresses = names.zip(state_context.cluster.addresses.iter().map(String::as_str)).collect();
+    let restore_plan =
+        status.restore_plan.as_ref().map(|plan| build_restore_plan(plan, &addresses, state_context.cluster.talos));
+    let proposal = status.proposal.as_ref().map(|proposal| ProposedRunJson {
+        run: proposal.run.clone(),
+        playbook: proposal.playbook.clone(),
+        node: proposal.node.clone(),
+        until_ms: proposal.expires_at.0,
+        approve_command: context.command(&format!("defib approve {}", proposal.run)),
     });
-    let harm = status.harm.as_ref().map(|harm| Harm {
+    let harm = status.harm.as_ref().map(|harm| HarmJson {
         run: harm.run.clone(),
         playbook: harm.playbook.clone(),
         node: harm.node.clone(),
         text: harm.loss.to_string(),
-        acknowledged_by: harm.ack_command(&frame.watched.name),
+        ack_command: harm.ack_command(&state_context.cluster.name),
     });
-    let (route, vip) = (Route::of(about, &status.route), frame.watched.endpoint(status));
-    State {
-        version: VERSION,
-        process: frame.process,
+    let (route, vip) = (ApiRouteJson::from_route(context, &status.route), state_context.cluster.endpoint(status));
+    ClusterStateJson {
+        version: API_VERSION,
+        process: state_context.process,
         headline,
-        cluster: frame.watched.name,
-        model: frame.model,
-        nodes: frame.watched.nodes,
+        cluster: state_context.cluster.name,
+        simulated: state_context.simulated,
+        nodes: state_context.cluster.nodes,
         verdict: String::new(),
-        as_of_ms: frame.as_of_ms,
-        age_ms: frame.age_ms,
-        mode: frame.mode.to_string(),
-        armed: frame.watched.armed,
-        limits: if frame.without_journal.is_some() { Vec::new() } else { limits(status, frame.now) },
-        without_journal: frame.without_journal,
-        only_observed: status.unreadable_credentials.as_ref().map(ToString::to_string),
+        as_of_ms: state_context.as_of_ms,
+        age_ms: state_context.age_ms,
+        mode: state_context.mode.to_string(),
+        allowed_playbooks: state_context.cluster.allowed_playbooks,
+        limits: if state_context.without_journal.is_some() {
+            Vec::new()
+        } else {
+            limits_to_json(status, state_context.now)
+        },
+        without_journal: state_context.without_journal,
+        observe_only_reason: status.unreadable_credentials.as_ref().map(ToString::to_string),
         cut_off: status.self_isolated,
-        root: status.root_cause().map(Named::from),
+        root: status.root_cause().map(FindingKeyJson::from),
         incidents: status
             .incidents
             .iter()
-            .map(|incident| Chain {
+            .map(|incident| IncidentJson {
                 incident: incident.id.clone(),
-                root: Named::from(&incident.root),
-                again: incident.describe_recurrence(),
-                findings: incident.findings.iter().map(Named::from).collect(),
+                root: FindingKeyJson::from(&incident.root),
+                recurrence: incident.describe_recurrence(),
+                findings: incident.findings.iter().map(FindingKeyJson::from).collect(),
             })
             .collect(),
         findings,
-        figures: super::figures::of(status),
-        workers: status.workers.as_ref().and_then(super::Workers::of),
-        unknown: status.unknown.iter().map(super::unknown).collect(),
-        decisions: super::blocked::plans(status, frame.now),
-        run: status.run.as_ref().map(|run| Run {
+        metrics: super::node_metrics::from_status(status),
+        workers: status.workers.as_ref().and_then(super::WorkersJson::from_facts),
+        unknown: status.unknown.iter().map(super::unknown_to_json).collect(),
+        decisions: super::blockers::ranked_plans(status, state_context.now),
+        run: status.run.as_ref().map(|run| ActiveRunJson {
             run: run.id.clone(),
             playbook: run.playbook.clone(),
             node: run.node.clone(),
-            phase: super::headline::phase(run),
+            phase: super::headline::describe_phase(run),
             repairs: run.modifies_node,
         }),
         proposal,
-        restoration,
+        restore_plan,
         harm,
-        seen: None,
+        acknowledgement: None,
         pauses: status
             .pauses
             .iter()
@@ -443,33 +472,33 @@ pub fn state(frame: Frame, status: Option<&ClusterStatus>) -> State {
         vip,
         vip_holder: status.vip_holder.clone(),
         route,
-        journal_answers: judged && status.journal_available,
-        source: Source::Daemon,
+        journal_writable: evaluated && status.journal_available,
+        source: StateSource::Daemon,
     }
     .with_verdict()
 }
 
-fn limits(status: &ClusterStatus, now: MonotonicTime) -> Vec<Limit> {
-    let limit = |one: &LimitUsage| Limit {
-        playbook: one.playbook.clone(),
-        scope: one.subject.to_string(),
-        used: one.used,
-        of: one.max_runs,
-        window_s: one.window.as_secs(),
-        room_in_ms: one.available_at.map(|at| u64::try_from(at.since(now).as_millis()).unwrap_or(u64::MAX)),
-        exhausted: one.exhausted,
+fn limits_to_json(status: &ClusterStatus, now: MonotonicTime) -> Vec<RunLimitJson> {
+    let to_json = |usage: &LimitUsage| RunLimitJson {
+        playbook: usage.playbook.clone(),
+        scope: usage.subject.to_string(),
+        used: usage.used,
+        max_runs: usage.max_runs,
+        window_s: usage.window.as_secs(),
+        room_in_ms: usage.available_at.map(|at| u64::try_from(at.since(now).as_millis()).unwrap_or(u64::MAX)),
+        exhausted: usage.exhausted,
     };
-    status.limits.iter().map(limit).collect()
+    status.limits.iter().map(to_json).collect()
 }
 
-/// Converts a record for the clients that follow.
+/// Converts a journal record for clients that follow the event stream.
 #[must_use]
-pub fn record(revision: u64, record: &NewRecord) -> Record {
-    Record {
+pub fn record_to_json(revision: u64, record_to_json: &NewRecord) -> EventRecordJson {
+    EventRecordJson {
         revision,
-        at_ms: record.at_ms,
-        cluster: record.cluster.clone(),
+        at_ms: record_to_json.at_ms,
+        cluster: record_to_json.cluster.clone(),
         version: RECORD_VERSION,
-        body: record.body.clone(),
+        body: record_to_json.body.clone(),
     }
 }

@@ -1,51 +1,54 @@
-//! The workers of a cluster, as every screen shows them.
+//! The worker summary that every view shows.
 
 use defib_engine::observation::{self, WorkerNode};
 use serde::{Deserialize, Serialize};
 
-/// How many workers a line names.
-const NAMED_MAX: usize = 4;
+/// Maximum number of worker names per list in the summary line.
+const MAX_LISTED_NAMES: usize = 4;
 
-/// The nodes that are no control planes.
+/// The nodes that are not control plane nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Workers {
+#[serde(rename = "Workers")]
+pub struct WorkersJson {
     /// How many there are.
-    pub all: u64,
+    #[serde(rename = "all")]
+    pub total: u64,
     /// How many of them report.
     pub reporting: u64,
     /// The names of those that do not, at most 32.
     pub lost: Vec<String>,
     /// The names of those that report again, and were lost within the last ten minutes.
-    pub back: Vec<String>,
+    #[serde(rename = "back")]
+    pub recovered: Vec<String>,
 }
 
-impl Workers {
-    /// `None`: there are none, or defib may not see them.
-    pub(super) fn of(workers: &observation::WorkerPool) -> Option<Workers> {
-        let all = workers.total.filter(|all| *all > 0)?;
+impl WorkersJson {
+    /// Returns `None` if there are no workers, or defib may not see them.
+    pub(super) fn from_facts(workers: &observation::WorkerPool) -> Option<WorkersJson> {
+        let total = workers.total.filter(|total| *total > 0)?;
         let name = |worker: &WorkerNode| worker.name.clone();
-        Some(Workers {
-            all,
-            reporting: all.saturating_sub(workers.lost),
+        Some(WorkersJson {
+            total,
+            reporting: total.saturating_sub(workers.lost),
             lost: workers.lost_workers().map(name).collect(),
-            back: workers.unstable_workers().filter(|worker| !worker.lost).map(name).collect(),
+            recovered: workers.unstable_workers().filter(|worker| !worker.lost).map(name).collect(),
         })
     }
 
-    /// `4 of 6 report. Lost: w1, w2. Back again: w3`.
+    /// Formats a summary such as `4 of 6 report. Lost: w1, w2. Back again: w3`.
     #[must_use]
-    pub fn line(&self) -> String {
-        let names = |label: &str, names: &[String]| match names.get(..NAMED_MAX) {
+    pub fn summary_line(&self) -> String {
+        let names = |label: &str, names: &[String]| match names.get(..MAX_LISTED_NAMES) {
             _ if names.is_empty() => String::new(),
-            Some(first) if names.len() > NAMED_MAX => format!(". {label}: {} and more", first.join(", ")),
+            Some(first) if names.len() > MAX_LISTED_NAMES => format!(". {label}: {} and more", first.join(", ")),
             _ => format!(". {label}: {}", names.join(", ")),
         };
         format!(
             "{} of {} report{}{}",
             self.reporting,
-            self.all,
+            self.total,
             names("Lost", &self.lost),
-            names("Back again", &self.back)
+            names("Back again", &self.recovered)
         )
     }
 }

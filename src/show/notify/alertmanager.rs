@@ -1,4 +1,4 @@
-//! Alertmanager's API, version 2: an outage is an alert until it is over.
+//! Alertmanager API v2 receiver: an outage is a firing alert until the cluster recovers.
 //!
 //! An alert expires unless it is sent again, so defib sends it every minute. Alertmanager identifies an alert by its
 //! labels, and the severity is one of them. So there are two alerts, and one of them is always resolved.
@@ -11,35 +11,34 @@ use defib_engine::time::UnixMs;
 use defib_journal::{NoticeBody, NoticeEvent};
 use serde_json::json;
 
-use super::http::Post;
+use super::http::ReceiverRequest;
 
-/// How often an alert is sent again.
-pub(super) const AGAIN_EVERY: Duration = Duration::from_secs(60);
-/// After this time without defib, the alert expires.
-const LASTS: Duration = Duration::from_secs(5 * 60);
-/// Alertmanager ignores an end that is in its own future, and its clock may be behind.
-const ENDED_AGO: Duration = Duration::from_secs(30);
+pub(super) const RESEND_INTERVAL: Duration = Duration::from_secs(60);
+/// An alert expires after this time unless defib resends it.
+const ALERT_TTL: Duration = Duration::from_secs(5 * 60);
+/// Alertmanager ignores an `endsAt` in its own future, and its clock may be behind.
+const RESOLVE_BACKDATE: Duration = Duration::from_secs(30);
 
-const PATH: &str = "/api/v2/alerts";
+const ALERTS_PATH: &str = "/api/v2/alerts";
 
-/// The address without the path of the API, which [`post`] adds. People copy the address with it, too.
-pub(super) fn base(address: &str) -> String {
-    let (place, query) = address.split_at(address.find('?').unwrap_or(address.len()));
-    let place = place.trim_end_matches('/');
-    let base = [PATH, "/api/v2"].into_iter().find_map(|path| place.strip_suffix(path));
-    format!("{}{query}", base.unwrap_or(place))
+/// Strips the API path from `address`: [`build_request`] appends the path, and users often configure it too.
+pub(super) fn base_url(address: &str) -> String {
+    let (url, query) = address.split_at(address.find('?').unwrap_or(address.len()));
+    let url = url.trim_end_matches('/');
+    let stripped = [ALERTS_PATH, "/api/v2"].into_iter().find_map(|path| url.strip_suffix(path));
+    format!("{}{query}", stripped.unwrap_or(url))
 }
 
-pub(super) fn post(notice: &NoticeBody, now: UnixMs) -> Post {
+pub(super) fn build_request(notice: &NoticeBody, now: UnixMs) -> ReceiverRequest {
     // Messages from older journals lack `critical`.
     let critical = notice.critical || notice.is_outage() || notice.event == NoticeEvent::NeedsOperator;
-    let begins = UnixMs(notice.since_ms.min(now.0));
-    let alert = |severity: &str, is: bool| {
-        let ends = match notice.event {
-            _ if !is => now.before(ENDED_AGO),
-            NoticeEvent::Recovered => now.before(ENDED_AGO),
-            NoticeEvent::Test => now.after(AGAIN_EVERY),
-            _ => now.after(LASTS),
+    let starts_at = UnixMs(notice.since_ms.min(now.0));
+    let alert = |severity: &str, firing: bool| {
+        let ends_at = match notice.event {
+            _ if !firing => now.before(RESOLVE_BACKDATE),
+            NoticeEvent::Recovered => now.before(RESOLVE_BACKDATE),
+            NoticeEvent::Test => now.after(RESEND_INTERVAL),
+            _ => now.after(ALERT_TTL),
         };
         json!({
             "labels": {
@@ -49,12 +48,12 @@ pub(super) fn post(notice: &NoticeBody, now: UnixMs) -> Post {
                 "severity": severity,
             },
             "annotations": { "summary": notice.title, "description": notice.text },
-            "startsAt": format_date_time(begins.min(ends).0),
-            "endsAt": format_date_time(ends.0),
+            "startsAt": format_date_time(starts_at.min(ends_at).0),
+            "endsAt": format_date_time(ends_at.0),
         })
     };
     let alerts = json!([alert("critical", critical), alert("warning", !critical)]);
-    Post { path: PATH, ..Post::json(&alerts) }
+    ReceiverRequest { path: ALERTS_PATH, ..ReceiverRequest::json(&alerts) }
 }
 
 #[cfg(test)]
@@ -64,11 +63,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_message_does_not_resolve_the_critical_alert() {
+    fn later_notification_keeps_critical_alert_firing() {
         let now = UnixMs(1_800_000_000_000);
         let firing = |event, critical| {
             let notice = NoticeBody { event, critical, state: "degraded".to_owned(), ..NoticeBody::default() };
-            let alerts: Vec<Value> = serde_json::from_str(&post(&notice, now).body).unwrap();
+            let alerts: Vec<Value> = serde_json::from_str(&build_request(&notice, now).body).unwrap();
             let firing = alerts.iter().filter(|alert| alert["endsAt"].as_str() > Some(&format_date_time(now.0)));
             firing.map(|alert| alert["labels"]["severity"].clone()).collect::<Vec<_>>()
         };

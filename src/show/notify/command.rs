@@ -1,7 +1,7 @@
-//! `to: command`: a program gets the message, and sends it on.
+//! The `to: command` receiver: passes the notification to an external command.
 //!
-//! No shell runs, and the message is never an argument. The program reads it from its input, or from `DEFIB_TITLE`,
-//! `DEFIB_TEXT` and `DEFIB_JSON`. Exit code 0 means that it has taken the message.
+//! No shell is used, and the notification is never an argument. The command reads it from stdin, or from `DEFIB_TITLE`,
+//! `DEFIB_TEXT` and `DEFIB_JSON`. Exit code 0 means that the command accepted it.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -17,107 +17,117 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use super::seen::LABEL;
+use super::acknowledge::ACK_LABEL;
 use super::{SendError, webhook};
 
-/// After this time the program is killed.
-pub(super) const WITHIN: Duration = Duration::from_secs(30);
-/// How much of each of its outputs is kept.
-const SAID_BYTES_MAX: u64 = 4_096;
-/// A program may leave a child behind that delivers the message, and holds the outputs open.
-const SAID_WITHIN: Duration = Duration::from_millis(200);
-/// The most bytes in one encoded word of a subject, so that its line has at most 76 characters.
-const WORD_BYTES_MAX: usize = 39;
+/// The command is killed after this time.
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// Number of bytes kept of each of stdout and stderr.
+const MAX_OUTPUT_BYTES: u64 = 4_096;
+/// The command may leave behind a child that delivers the notification and keeps the pipes open.
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
+/// Maximum bytes per encoded word in a subject, so that a line has at most 76 characters.
+const MAX_ENCODED_WORD_BYTES: usize = 39;
 
-/// Runs the program, and returns the beginning of what it printed.
-pub(super) async fn tell(
-    to: &ReceiverConfig,
+/// Runs the receiver's command and returns the start of its output.
+pub(super) async fn notify(
+    receiver: &ReceiverConfig,
     notice: &NoticeBody,
     quiet: bool,
     link: Option<&str>,
 ) -> Result<String, SendError> {
-    let json = webhook::body(notice, quiet, link);
-    let text = link.map_or_else(|| notice.text.clone(), |link| format!("{}\n{LABEL}: {link}", notice.text));
+    let json = webhook::json_payload(notice, quiet, link);
+    let text = link.map_or_else(|| notice.text.clone(), |link| format!("{}\n{ACK_LABEL}: {link}", notice.text));
     let title = &notice.title;
-    let input = match to.input {
+    let input = match receiver.input {
         CommandInputFormat::Text => format!("{title}\n{text}\n"),
         CommandInputFormat::Json => format!("{json}\n"),
         CommandInputFormat::Mail => format!(
             "Subject: {}\nMIME-Version: 1.0\nContent-Type: text/plain; charset=utf-8\n\
              Content-Transfer-Encoding: 8bit\nAuto-Submitted: auto-generated\n\n{text}\n",
-            subject(title)
+            encode_subject(title)
         ),
     };
-    let mut command = Command::new(to.command.first().map_or("", String::as_str));
-    command.args(to.command.iter().skip(1));
+    let mut command = Command::new(receiver.command.first().map_or("", String::as_str));
+    command.args(receiver.command.iter().skip(1));
     command.envs([("DEFIB_TITLE", title), ("DEFIB_TEXT", &text), ("DEFIB_JSON", &json)]).env_remove("NOTIFY_SOCKET");
-    run(command, &input, WITHIN).await
+    run_command(command, &input, COMMAND_TIMEOUT).await
 }
 
-/// The value of the header `Subject`. Text that is not ASCII becomes encoded words (RFC 2047).
-fn subject(title: &str) -> String {
+/// Returns the `Subject` header value. Non-ASCII text becomes encoded words (RFC 2047).
+fn encode_subject(title: &str) -> String {
     let title = title.replace(char::is_control, "?");
     if title.is_ascii() {
         return title;
     }
     let (mut words, mut rest) = (Vec::new(), title.as_str());
     while !rest.is_empty() {
-        let (word, after) = rest.split_at(rest.floor_char_boundary(WORD_BYTES_MAX));
+        let (word, after) = rest.split_at(rest.floor_char_boundary(MAX_ENCODED_WORD_BYTES));
         words.push(format!("=?utf-8?B?{}?=", BASE64_STANDARD.encode(word)));
         rest = after;
     }
     words.join("\n ")
 }
 
-/// A program with everything that it has started. Dropping this kills them all, unless the program has ended.
-struct Group(Child);
+/// A child process and its descendants. Dropping it kills the whole group, unless the child has exited.
+struct ProcessGroup(Child);
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
-        // The id is gone once the program was waited for, so it never names another process.
+        // `id()` is `None` once the child has been reaped, so the PID never refers to another process.
         if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
             let _ = kill_process_group(leader, Signal::KILL);
         }
     }
 }
 
-async fn run(mut command: Command, input: &str, within: Duration) -> Result<String, SendError> {
-    let unstarted = |error: io::Error| SendError::NoProgram(error.to_string());
+async fn run_command(mut command: Command, input: &str, time_limit: Duration) -> Result<String, SendError> {
+    let spawn_error = |error: io::Error| SendError::SpawnFailed(error.to_string());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
-    let mut group = Group(command.spawn().map_err(unstarted)?);
+    let mut group = ProcessGroup(command.spawn().map_err(spawn_error)?);
     let (stdin, stdout, stderr) = (group.0.stdin.take(), group.0.stdout.take(), group.0.stderr.take());
-    let (mut said, mut complained) = (Vec::new(), Vec::new());
+    let (mut stdout_bytes, mut stderr_bytes) = (Vec::new(), Vec::new());
     let status = {
-        let writes = async {
+        let write_stdin = async {
             if let Some(mut stdin) = stdin {
-                // A program that reads its variables may close its input.
+                // A command that reads the environment variables may close its stdin.
                 let _ = stdin.write_all(input.as_bytes()).await;
             }
         };
-        let talks = async { tokio::join!(writes, read(stdout, &mut said), read(stderr, &mut complained)) };
-        let ends = timeout(within, group.0.wait());
-        tokio::pin!(talks, ends);
+        let pipes = async {
+            tokio::join!(
+                write_stdin,
+                capture_output(stdout, &mut stdout_bytes),
+                capture_output(stderr, &mut stderr_bytes)
+            )
+        };
+        let exit = timeout(time_limit, group.0.wait());
+        tokio::pin!(pipes, exit);
         tokio::select! {
-            _ = &mut talks => ends.await,
-            status = &mut ends => {
-                let _ = timeout(SAID_WITHIN, talks).await;
+            _ = &mut pipes => exit.await,
+            status = &mut exit => {
+                let _ = timeout(OUTPUT_DRAIN_TIMEOUT, pipes).await;
                 status
             }
         }
     };
-    let status = status.map_err(|_| SendError::Killed)?.map_err(unstarted)?;
-    let said = sanitize_detail(&String::from_utf8_lossy(&[complained, said].join(&b' ')));
-    if status.success() { Ok(said) } else { Err(SendError::Exited { how: how(status), said }) }
+    let status = status.map_err(|_| SendError::CommandTimeout)?.map_err(spawn_error)?;
+    let output = sanitize_detail(&String::from_utf8_lossy(&[stderr_bytes, stdout_bytes].join(&b' ')));
+    if status.success() {
+        Ok(output)
+    } else {
+        Err(SendError::CommandFailed { exit_status: describe_exit(status), output })
+    }
 }
 
-/// Keeps the beginning of an output. The rest is read and dropped, so that the program does not wait.
-async fn read(output: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
+/// Stores the start of `output` and discards the rest, so that the child does not block on a full pipe.
+async fn capture_output(output: Option<impl AsyncRead + Unpin>, buffer: &mut Vec<u8>) {
     let Some(mut output) = output else { return };
-    let _ = (&mut output).take(SAID_BYTES_MAX).read_to_end(kept).await;
+    let _ = (&mut output).take(MAX_OUTPUT_BYTES).read_to_end(buffer).await;
     let _ = tokio::io::copy(&mut output, &mut tokio::io::sink()).await;
 }
 
-fn how(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     let signal = || format!("signal {}", status.signal().unwrap_or_default());
     status.code().map_or_else(signal, |code| format!("exit code {code}"))
 }
@@ -126,48 +136,50 @@ fn how(status: ExitStatus) -> String {
 mod tests {
     use super::*;
 
-    async fn script(script: &str, within: Duration) -> Result<String, SendError> {
+    async fn script(script: &str, time_limit: Duration) -> Result<String, SendError> {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
-        run(command, "the message", within).await
+        run_command(command, "the message", time_limit).await
     }
 
     #[tokio::test]
-    async fn the_exit_code_decides_and_only_the_beginning_of_the_output_is_kept() {
-        assert_eq!(script("cat", WITHIN).await.unwrap(), "the message");
-        assert!(script("yes | head -c 5000000", WITHIN).await.unwrap().len() < 1_000);
-        let error = script("echo no route >&2; exit 75", WITHIN).await.unwrap_err();
-        assert!(matches!(&error, SendError::Exited { how, said } if how == "exit code 75" && said == "no route"));
+    async fn exit_code_decides_success_and_output_is_truncated() {
+        assert_eq!(script("cat", COMMAND_TIMEOUT).await.unwrap(), "the message");
+        assert!(script("yes | head -c 5000000", COMMAND_TIMEOUT).await.unwrap().len() < 1_000);
+        let error = script("echo no route >&2; exit 75", COMMAND_TIMEOUT).await.unwrap_err();
+        assert!(
+            matches!(&error, SendError::CommandFailed { exit_status, output } if exit_status == "exit code 75" && output == "no route")
+        );
         assert!(!error.to_string().contains("no route"), "the output may have a secret, and the error is logged");
-        let missing = run(Command::new("/no/such/program"), "", WITHIN).await;
-        assert!(matches!(missing, Err(SendError::NoProgram(_))), "{missing:?}");
+        let missing = run_command(Command::new("/no/such/program"), "", COMMAND_TIMEOUT).await;
+        assert!(matches!(missing, Err(SendError::SpawnFailed(_))), "{missing:?}");
     }
 
     #[tokio::test]
-    async fn a_program_that_hangs_is_killed_with_its_children() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("pid");
-        let hangs = format!("sleep 600 & echo $! > {}; wait", file.display());
+    async fn kills_hung_command_and_its_children() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("pid");
+        let hanging_script = format!("sleep 600 & echo $! > {}; wait", file.display());
         let pid = || std::fs::read_to_string(&file).unwrap_or_default().trim().to_owned();
         // On a busy machine the shell may be killed before it has started its child.
         while pid().is_empty() {
-            assert!(matches!(script(&hangs, Duration::from_secs(1)).await, Err(SendError::Killed)));
+            assert!(matches!(script(&hanging_script, Duration::from_secs(1)).await, Err(SendError::CommandTimeout)));
         }
-        let sleeps = || std::fs::read(format!("/proc/{}/cmdline", pid())).is_ok_and(|line| !line.is_empty());
+        let is_running = || std::fs::read(format!("/proc/{}/cmdline", pid())).is_ok_and(|line| !line.is_empty());
         let gone = async {
-            while sleeps() {
+            while is_running() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(WITHIN, gone).await.unwrap();
+        timeout(COMMAND_TIMEOUT, gone).await.unwrap();
     }
 
     #[test]
-    fn a_subject_keeps_letters_of_any_language() {
-        assert_eq!(subject("prod: Outage\nBcc: x"), "prod: Outage?Bcc: x");
-        assert_eq!(subject("José"), "=?utf-8?B?Sm9zw6k=?=");
+    fn subject_preserves_non_ascii_text() {
+        assert_eq!(encode_subject("prod: Outage\nBcc: x"), "prod: Outage?Bcc: x");
+        assert_eq!(encode_subject("José"), "=?utf-8?B?Sm9zw6k=?=");
         let title = "prod: Outage, श्रीनिवास श्रीनिवास has seen it";
-        let header = format!("Subject: {}", subject(title));
+        let header = format!("Subject: {}", encode_subject(title));
         let decoded = |line: &str| String::from_utf8(BASE64_STANDARD.decode(line.split('?').nth(3).unwrap()).unwrap());
         assert_eq!(header.lines().map(|line| decoded(line).unwrap()).collect::<String>(), title);
         assert!(header.lines().all(|line| line.len() <= 76), "{header}");

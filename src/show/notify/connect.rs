@@ -1,6 +1,6 @@
 //! Opens the TCP connection to a receiver: directly, or through the proxy that `HTTPS_PROXY` names.
 //!
-//! Only receivers use the proxy. Probes must see a cluster directly, and have shorter time limits, meant for a LAN.
+//! Only receivers use the proxy. Probes must reach a cluster directly, and have shorter timeouts meant for a LAN.
 
 use std::future::ready;
 use std::io::{self, ErrorKind};
@@ -23,12 +23,12 @@ use tower::{ServiceExt, service_fn};
 
 use super::SendError;
 
-/// The time limit for a connection. It allows for several lost packets.
-const CONNECT_WITHIN: Duration = Duration::from_secs(8);
+/// Long enough to survive several lost packets.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The next address of a name is tried after this time, while earlier attempts go on (RFC 8305).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// The time limit for a lookup after the proxy has failed. Behind a proxy, DNS may not answer.
-const LOCAL_LOOKUP_WITHIN: Duration = Duration::from_secs(1);
+/// Timeout for a DNS lookup after the proxy has failed. Behind a proxy, DNS may not respond.
+const LOCAL_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The values of `HTTPS_PROXY` and `NO_PROXY`.
 #[derive(Default)]
@@ -46,27 +46,27 @@ impl ProxySettings {
         ProxySettings { https_proxy: variable("HTTPS_PROXY"), no_proxy: variable("NO_PROXY") }
     }
 
-    /// The proxy for this address. `None`: the connection is direct.
+    /// Returns the proxy for `target`, or `None` for a direct connection.
     pub(super) fn proxy_for(&self, target: &Uri) -> Option<Intercept> {
-        self.is_meant_for(target).then(|| intercept(&self.https_proxy, "", target)).flatten()
+        self.applies_to(target).then(|| match_proxy(&self.https_proxy, "", target)).flatten()
     }
 
     /// Whether this address should be reached through a proxy that defib cannot use, such as a SOCKS proxy.
     pub(super) fn is_unsupported_for(&self, target: &Uri) -> bool {
-        self.is_meant_for(target) && self.proxy_for(target).is_none()
+        self.applies_to(target) && self.proxy_for(target).is_none()
     }
 
-    fn is_meant_for(&self, target: &Uri) -> bool {
-        let host = host_of(target);
+    fn applies_to(&self, target: &Uri) -> bool {
+        let host = bare_host(target);
         let is_local = host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_loopback);
         // `Matcher` applies `*` only to names, and does not tell an exempt host from a proxy that it cannot parse.
         let is_exempt = self.no_proxy.split(',').any(|entry| entry.trim() == "*")
-            || intercept("http://proxy", &self.no_proxy, target).is_none();
+            || match_proxy("http://proxy", &self.no_proxy, target).is_none();
         !(self.https_proxy.is_empty() || is_local || is_exempt)
     }
 }
 
-fn intercept(https_proxy: &str, no_proxy: &str, target: &Uri) -> Option<Intercept> {
+fn match_proxy(https_proxy: &str, no_proxy: &str, target: &Uri) -> Option<Intercept> {
     let proxy = Matcher::builder().https(https_proxy).no(no_proxy).build().intercept(target);
     proxy.filter(|proxy| proxy.uri().scheme_str() == Some("http"))
 }
@@ -76,40 +76,39 @@ fn is_loopback(address: IpAddr) -> bool {
 }
 
 /// The host without the brackets of an IPv6 address.
-pub(super) fn host_of(uri: &Uri) -> &str {
+pub(super) fn bare_host(uri: &Uri) -> &str {
     uri.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// Connects to `target`, whose port is `port`.
 pub(super) async fn connect(target: &Uri, port: u16, proxy: Option<&Intercept>) -> Result<TcpStream, SendError> {
-    let lookup = resolve_host(host_of(target), port);
-    let found = match proxy {
-        None => lookup.await.map_err(|_| SendError::NoName)?,
-        Some(proxy) => match tunnel(proxy, target).await {
+    let lookup = resolve_host(bare_host(target), port);
+    let resolved = match proxy {
+        None => lookup.await.map_err(|_| SendError::DnsFailure)?,
+        Some(proxy) => match open_tunnel(proxy, target).await {
             Ok(stream) => return Ok(stream),
             Err(error) => {
-                // No proxy can reach a name that stands for this host's loopback.
-                let found = timeout(LOCAL_LOOKUP_WITHIN, lookup).await.ok().and_then(Result::ok);
-                found.filter(|found| found.iter().all(|address| is_loopback(address.ip()))).ok_or(error)?
+                // A proxy cannot reach a name that resolves to this host's loopback address.
+                let resolved = timeout(LOCAL_LOOKUP_TIMEOUT, lookup).await.ok().and_then(Result::ok);
+                resolved.filter(|resolved| resolved.iter().all(|address| is_loopback(address.ip()))).ok_or(error)?
             }
         },
     };
-    Ok(dial(found).await?)
+    Ok(dial(resolved).await?)
 }
 
-/// Asks the proxy for a connection with `CONNECT`. The proxy looks up the target's name.
-async fn tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendError> {
-    let found = resolve_host(host_of(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
-    let found = found.map_err(|_| SendError::Proxy("its name is not found".to_owned()))?;
-    let mut stream = Some(dial(found).await.map_err(|trouble| SendError::Proxy(trouble.to_string()))?);
+/// Opens a `CONNECT` tunnel through the proxy, which resolves the target's name.
+async fn open_tunnel(proxy: &Intercept, target: &Uri) -> Result<TcpStream, SendError> {
+    let resolved = resolve_host(bare_host(proxy.uri()), proxy.uri().port_u16().unwrap_or(80)).await;
+    let resolved = resolved.map_err(|_| SendError::Proxy("its name is not found".to_owned()))?;
+    let mut stream = Some(dial(resolved).await.map_err(|error| SendError::Proxy(error.to_string()))?);
     let connector =
         service_fn(move |_| ready(stream.take().map(TokioIo::new).ok_or(io::Error::from(ErrorKind::NotConnected))));
-    let mut tunnel = Tunnel::new(proxy.uri().clone(), connector);
+    let mut connect_tunnel = Tunnel::new(proxy.uri().clone(), connector);
     if let Some(credentials) = proxy.basic_auth() {
-        tunnel = tunnel.with_auth(credentials.clone());
+        connect_tunnel = connect_tunnel.with_auth(credentials.clone());
     }
     // hyper-util does not export the type of this error.
-    tunnel
+    connect_tunnel
         .oneshot(target.clone())
         .await
         .map(TokioIo::into_inner)
@@ -125,21 +124,23 @@ async fn dial(addresses: Vec<SocketAddr>) -> Result<TcpStream, ProbeError> {
             TcpStream::connect(address).await
         });
     }
-    let first = async {
-        let mut last = ProbeError::from(ProbeFailure::Unreachable);
+    let first_success = async {
+        let mut last_error = ProbeError::from(ProbeFailure::Unreachable);
         while let Some(Ok(attempt)) = attempts.join_next().await {
             match attempt {
                 Ok(stream) => {
-                    // Without this option, a request only takes longer.
+                    // A failure to set this option only makes the request slower.
                     let _ = stream.set_nodelay(true);
                     return Ok(stream);
                 }
-                Err(error) => last = probe_error_from_io(&error, TimeoutStage::Connect),
+                Err(error) => last_error = probe_error_from_io(&error, TimeoutStage::Connect),
             }
         }
-        Err(last)
+        Err(last_error)
     };
-    timeout(CONNECT_WITHIN, first).await.unwrap_or_else(|_| Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()))
+    timeout(CONNECT_TIMEOUT, first_success)
+        .await
+        .unwrap_or_else(|_| Err(ProbeFailure::Timeout(TimeoutStage::Connect).into()))
 }
 
 #[cfg(test)]
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_proxy_is_for_https_except_the_loopback_and_no_proxy() {
+    fn proxies_https_except_loopback_and_no_proxy() {
         for (target, no_proxy, expected) in [
             ("https://ntfy.example/topic", "", true),
             ("https://192.0.2.1", "example,198.51.100.0/24", true),
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_refusal_of_the_proxy_is_named_and_a_name_of_the_loopback_is_still_reached() {
+    async fn reports_proxy_refusal_and_falls_back_for_loopback_names() {
         let server = LoopbackServer::tcp(|mut stream| async move {
             let _ = stream.read(&mut [0; 4_096]).await;
             let _ = stream.write_all(b"HTTP/1.1 407 Who\r\n\r\n").await;
@@ -189,14 +190,14 @@ mod tests {
         // The resolver reads this as 127.0.0.1, without DNS.
         let target = format!("https://127.1:{port}").parse().unwrap();
         let proxy = settings(&format!("http://kim:s3cret@{}", server.address), "").proxy_for(&target).unwrap();
-        let error = tunnel(&proxy, &target).await.unwrap_err().to_string();
+        let error = open_tunnel(&proxy, &target).await.unwrap_err().to_string();
         assert!(error.contains("HTTPS_PROXY") && error.contains("authorization required"), "{error}");
         assert!(!error.contains("s3cret"), "{error}");
         assert_eq!(connect(&target, port, Some(&proxy)).await.unwrap().peer_addr().unwrap().port(), port);
     }
 
     /// A listener with a full queue, which drops further attempts to connect, and the connection that fills it.
-    async fn congested() -> (TcpListener, TcpStream) {
+    async fn congested_listener() -> (TcpListener, TcpStream) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let listener = socket.listen(0).unwrap();
@@ -205,8 +206,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_may_take_longer_than_in_a_lan() {
-        let (listener, _queued) = congested().await;
+    async fn connect_timeout_exceeds_lan_timeout() {
+        let (listener, _queued) = congested_listener().await;
         let mut dialing = std::pin::pin!(dial(vec![listener.local_addr().unwrap()]));
         assert!(timeout(Duration::from_millis(1_700), &mut dialing).await.is_err(), "it is still trying");
         listener.accept().await.unwrap();
@@ -214,9 +215,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_that_do_not_answer_do_not_use_up_the_time_limit() {
-        let ((silent, _queued), open) = (congested().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let (silent, open) = (silent.local_addr().unwrap(), open.local_addr().unwrap());
-        assert_eq!(dial(vec![silent, silent, open]).await.unwrap().peer_addr().unwrap(), open);
+    async fn unresponsive_addresses_do_not_exhaust_timeout() {
+        let ((unresponsive, _queued), open) =
+            (congested_listener().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let (unresponsive, open) = (unresponsive.local_addr().unwrap(), open.local_addr().unwrap());
+        assert_eq!(dial(vec![unresponsive, unresponsive, open]).await.unwrap().peer_addr().unwrap(), open);
     }
 }

@@ -6,51 +6,50 @@
 use defib_journal::{NoticeBody, NoticeEvent};
 use serde_json::json;
 
-use super::http::Post;
-use super::seen::LABEL;
-use super::text::{Piece, clipped, cut, href, pieces};
+use super::acknowledge::ACK_LABEL;
+use super::http::ReceiverRequest;
+use super::text::{TextSpan, href, parse_spans, truncate, truncate_lines};
 
-const CONTENT_MAX: usize = 2_000;
-const DESCRIPTION_MAX: usize = 4_096;
+const MAX_CONTENT_LEN: usize = 2_000;
+const MAX_DESCRIPTION_LEN: usize = 4_096;
 const SUPPRESS_NOTIFICATIONS: u32 = 1 << 12;
 /// Discord may block a request whose user agent has another form.
 const USER_AGENT: &str = concat!("DiscordBot (defib, ", env!("CARGO_PKG_VERSION"), ")");
 
-/// The address with a version of the API. People copy it without one, and Discord then takes the deprecated version 6,
-/// which may give the wait after status 429 in milliseconds.
-pub(super) fn base(address: &str) -> String {
+/// Adds the API version to `address`. Copied webhook URLs lack it, and Discord then uses the deprecated version 6,
+/// which may give the retry delay of a 429 response in milliseconds.
+pub(super) fn base_url(address: &str) -> String {
     address.replacen("/api/webhooks/", "/api/v10/webhooks/", 1)
 }
 
-pub(super) fn post(notice: &NoticeBody, quiet: bool, link: Option<&str>) -> Post {
-    let piece = |piece: Piece<'_>| match piece {
-        Piece::Words(text) => literal(text),
-        Piece::Code(text) => format!("`{text}`"),
-        Piece::Link(url) => format!("<{}>", href(url)),
+pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>) -> ReceiverRequest {
+    let span = |span: TextSpan<'_>| match span {
+        TextSpan::Plain(text) => escape_markdown(text),
+        TextSpan::Code(text) => format!("`{text}`"),
+        TextSpan::Link(url) => format!("<{}>", href(url)),
     };
-    let lines: Vec<String> = notice.text.lines().map(|line| pieces(line).into_iter().map(piece).collect()).collect();
-    let link = link.map_or_else(String::new, |url| format!("\n[{LABEL}]({url})"));
-    let description = clipped(&lines.join("\n"), DESCRIPTION_MAX - link.len()) + &link;
-    let colour = match notice.event {
+    let lines: Vec<String> =
+        notice.text.lines().map(|line| parse_spans(line).into_iter().map(span).collect()).collect();
+    let link = link.map_or_else(String::new, |url| format!("\n[{ACK_LABEL}]({url})"));
+    let description = truncate_lines(&lines.join("\n"), MAX_DESCRIPTION_LEN - link.len()) + &link;
+    let color = match notice.event {
         NoticeEvent::Recovered | NoticeEvent::Test => 0x002e_7d32,
         _ if notice.is_outage() => 0x00c6_2828,
         _ => 0x00f9_a825,
     };
     let message = json!({
-        "content": cut(&literal(&notice.title), CONTENT_MAX),
-        "embeds": [{ "description": description, "color": colour }],
+        "content": truncate(&escape_markdown(&notice.title), MAX_CONTENT_LEN),
+        "embeds": [{ "description": description, "color": color }],
         "allowed_mentions": { "parse": [] },
         "flags": if quiet { SUPPRESS_NOTIFICATIONS } else { 0 },
     });
     // Without this, Discord reports no error for a message that it has not saved.
-    let mut post = Post { query: "wait=true".to_owned(), ..Post::json(&message) };
-    post.headers.push(("user-agent", USER_AGENT.to_owned()));
-    post
+    let mut request = ReceiverRequest { query: "wait=true".to_owned(), ..ReceiverRequest::json(&message) };
+    request.headers.push(("user-agent", USER_AGENT.to_owned()));
+    request
 }
 
-/// Text in which Markdown finds nothing.
-fn literal(text: &str) -> String {
-    text.chars()
-        .flat_map(|letter| "\\*_~`|<>[]#".contains(letter).then_some('\\').into_iter().chain([letter]))
-        .collect()
+/// Escapes Markdown syntax characters.
+fn escape_markdown(text: &str) -> String {
+    text.chars().flat_map(|ch| "\\*_~`|<>[]#".contains(ch).then_some('\\').into_iter().chain([ch])).collect()
 }

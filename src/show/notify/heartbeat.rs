@@ -1,8 +1,8 @@
-//! The dead man's switch: a sign of life every minute, to a service that raises an alarm when it stops.
+//! Dead man's switch: pings a service every minute, which raises an alarm when the pings stop.
 //!
-//! The format is that of healthchecks.io. defib sends `/start` when it begins. It sends the bare address while the loop
-//! runs and the journal accepts writes, and `/fail` if the journal does not. A loop that hangs sends nothing. The body
-//! has the state of the cluster that is worst off. An outage of a cluster is not a failure of defib.
+//! The protocol is that of healthchecks.io. defib sends `/start` at startup. It pings the bare URL while the main loop
+//! runs and the journal accepts writes, and `/fail` if the journal does not. If the loop hangs, nothing is sent. The
+//! body holds the state of the least healthy cluster. A cluster outage is not a failure of defib.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,34 +12,34 @@ use defib_config::ReceiverConfig;
 use defib_journal::Journal;
 use tokio::task::JoinSet;
 
-use super::Receivers;
-use super::http::Post;
-use super::outbox::keep;
-use super::receiver::{SendError, send};
-use crate::hub::Hub;
+use super::ReceiversWatch;
+use super::http::ReceiverRequest;
+use super::outbox::append_records;
+use super::receiver::{SendError, send_request};
+use crate::hub::StatusHub;
 
-const START: &str = "/start";
-const EVERY: Duration = Duration::from_secs(60);
-/// The wait after a lost sign of life. Healthchecks counts at most five in a minute.
-const RETRY_AFTER: Duration = Duration::from_secs(15);
-/// The loop runs a turn every second, so it hangs if the last turn is older than this.
-const LATE: Duration = Duration::from_secs(10);
+const START_PATH: &str = "/start";
+const PING_INTERVAL: Duration = Duration::from_secs(60);
+/// Delay after a failed ping. Healthchecks counts at most five pings per minute.
+const RETRY_DELAY: Duration = Duration::from_secs(15);
+/// The main loop iterates every second, so it counts as hung if its last iteration is older than this.
+const MAX_LOOP_LAG: Duration = Duration::from_secs(10);
 
-pub(super) fn post(path: &'static str, body: String) -> Post {
-    Post { path, body, ..Post::default() }
+pub(super) fn build_request(path: &'static str, body: String) -> ReceiverRequest {
+    ReceiverRequest { path, body, ..ReceiverRequest::default() }
 }
 
-/// Sends signs of life to every such receiver, until it is dropped. One that stays as it is keeps its rhythm.
-pub(super) async fn follow(mut receivers: Receivers, hub: &Arc<Hub>, journal: &Weak<Journal>) {
-    let mut beating: Vec<(ReceiverConfig, JoinSet<()>)> = Vec::new();
+/// Pings every heartbeat receiver until the future is dropped. A receiver unchanged by a reload keeps its schedule.
+pub(super) async fn run_heartbeats(mut receivers: ReceiversWatch, hub: &Arc<StatusHub>, journal: &Weak<Journal>) {
+    let mut tasks: Vec<(ReceiverConfig, JoinSet<()>)> = Vec::new();
     loop {
-        let all = receivers.borrow_and_update().clone();
-        beating.retain(|(to, _)| all.contains(to));
-        for to in all.into_iter().filter(|to| !super::gets_messages(to)) {
-            if !beating.iter().any(|(known, _)| *known == to) {
+        let configured = receivers.borrow_and_update().clone();
+        tasks.retain(|(receiver, _)| configured.contains(receiver));
+        for receiver in configured.into_iter().filter(|receiver| !super::accepts_messages(receiver)) {
+            if !tasks.iter().any(|(known, _)| *known == receiver) {
                 let mut task = JoinSet::new();
-                task.spawn(beat(to.clone(), Arc::clone(hub), journal.clone()));
-                beating.push((to, task));
+                task.spawn(ping_loop(receiver.clone(), Arc::clone(hub), journal.clone()));
+                tasks.push((receiver, task));
             }
         }
         if receivers.changed().await.is_err() {
@@ -48,18 +48,18 @@ pub(super) async fn follow(mut receivers: Receivers, hub: &Arc<Hub>, journal: &W
     }
 }
 
-async fn beat(to: ReceiverConfig, hub: Arc<Hub>, journal: Weak<Journal>) {
-    let mut path = START;
-    let net = SubsystemHealthReporter::new(SubsystemKind::Receiver, &to.name);
+async fn ping_loop(receiver: ReceiverConfig, hub: Arc<StatusHub>, journal: Weak<Journal>) {
+    let mut path = START_PATH;
+    let health = SubsystemHealthReporter::new(SubsystemKind::Receiver, &receiver.name);
     loop {
-        let sent = send(&to, post(path, hub.verdict())).await;
-        if let (true, Err(error)) = (net.report(sent.as_ref().err().map(ToString::to_string)), &sent) {
-            tracing::warn!(to = to.name, %error, "no sign of life was taken");
+        let result = send_request(&receiver, build_request(path, hub.worst_state_line())).await;
+        if let (true, Err(error)) = (health.report(result.as_ref().err().map(ToString::to_string)), &result) {
+            tracing::warn!(to = receiver.name, %error, "no sign of life was taken");
         }
-        tokio::time::sleep(wait_after(path, sent.as_ref().err())).await;
+        tokio::time::sleep(delay_after(path, result.as_ref().err())).await;
         path = loop {
-            let kept = keep(&journal, Vec::new()).await;
-            if let Some(path) = sign(hub.late(), kept) {
+            let journal_ok = append_records(&journal, Vec::new()).await;
+            if let Some(path) = ping_path(hub.loop_lag(), journal_ok) {
                 break path;
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -67,20 +67,20 @@ async fn beat(to: ReceiverConfig, hub: Arc<Hub>, journal: Weak<Journal>) {
     }
 }
 
-/// The wait between a sign to `path` and the next one.
-fn wait_after(path: &str, error: Option<&SendError>) -> Duration {
+/// Returns the delay between a ping to `path` and the next ping.
+fn delay_after(path: &str, error: Option<&SendError>) -> Duration {
     match error {
-        // `/start` does not count as a sign of life, and a restarted defib must send one soon. After this wait, a loop
-        // that has never run a turn counts as hanging.
-        _ if path == START => LATE + Duration::from_secs(2),
-        None => EVERY,
-        Some(error) => error.rest().clamp(RETRY_AFTER, EVERY),
+        // `/start` does not count as a ping, and a restarted defib must send one soon. After this delay, a loop that
+        // has never iterated counts as hung.
+        _ if path == START_PATH => MAX_LOOP_LAG + Duration::from_secs(2),
+        None => PING_INTERVAL,
+        Some(error) => error.retry_after().clamp(RETRY_DELAY, PING_INTERVAL),
     }
 }
 
-/// The sign to send. `None`: the loop hangs, and the missing sign raises the alarm.
-fn sign(late: Duration, kept: bool) -> Option<&'static str> {
-    (late <= LATE).then_some(if kept { "" } else { "/fail" })
+/// Returns the path to ping. `None` if the loop is hung: the missing ping raises the alarm.
+fn ping_path(loop_lag: Duration, journal_ok: bool) -> Option<&'static str> {
+    (loop_lag <= MAX_LOOP_LAG).then_some(if journal_ok { "" } else { "/fail" })
 }
 
 #[cfg(test)]
@@ -88,17 +88,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_loop_that_goes_round_with_a_journal_that_takes_rows_is_alive() {
-        let late = |seconds| Duration::from_secs(seconds);
-        assert_eq!((sign(late(1), true), sign(late(1), false)), (Some(""), Some("/fail")));
-        assert_eq!((sign(late(11), true), sign(late(11), false)), (None, None));
+    fn ping_requires_running_loop_and_writable_journal() {
+        let lag = |seconds| Duration::from_secs(seconds);
+        assert_eq!((ping_path(lag(1), true), ping_path(lag(1), false)), (Some(""), Some("/fail")));
+        assert_eq!((ping_path(lag(11), true), ping_path(lag(11), false)), (None, None));
     }
 
     #[test]
-    fn a_lost_sign_of_life_is_repeated_soon() {
-        let seconds = |error: Option<SendError>| wait_after("", error.as_ref()).as_secs();
-        let answered = |status, rest| Some(SendError::Answered { status, said: String::new(), rest });
-        assert_eq!([None, Some(SendError::Late), answered(502, None)].map(seconds), [60, 15, 15]);
-        assert_eq!([30, 3_600].map(|asked| seconds(answered(429, Some(Duration::from_secs(asked))))), [30, 60]);
+    fn failed_ping_is_retried_soon() {
+        let seconds = |error: Option<SendError>| delay_after("", error.as_ref()).as_secs();
+        let status_error =
+            |status, retry_after| Some(SendError::HttpStatus { status, body: String::new(), retry_after });
+        assert_eq!([None, Some(SendError::Timeout), status_error(502, None)].map(seconds), [60, 15, 15]);
+        assert_eq!([30, 3_600].map(|delay| seconds(status_error(429, Some(Duration::from_secs(delay))))), [30, 60]);
     }
 }

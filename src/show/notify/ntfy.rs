@@ -1,35 +1,40 @@
-//! ntfy, for phones: <https://docs.ntfy.sh/publish/>.
+//! ntfy push notifications: <https://docs.ntfy.sh/publish/>.
 
 use defib_journal::{NoticeBody, NoticeEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
-use super::http::Post;
-use super::seen::{LABEL, offered};
+use super::acknowledge::{ACK_LABEL, open_ticket};
+use super::http::ReceiverRequest;
 
-/// The buttons "I have seen it". They write the ticket to `topic`; without such a topic, one opens the `link`.
-pub(super) fn buttons(notice: &NoticeBody, link: Option<&str>, topic: Option<&str>, people: &[String]) -> Vec<Value> {
-    let (Some(ticket), Some(topic)) = (offered(notice), topic) else {
-        return Vec::from_iter(link.map(|url| json!({ "action": "view", "label": LABEL, "url": url })));
+/// Builds the acknowledgement buttons, which publish the ticket to `topic`. Without a topic, one button opens `link`.
+pub(super) fn ack_buttons(
+    notice: &NoticeBody,
+    link: Option<&str>,
+    topic: Option<&str>,
+    operators: &[String],
+) -> Vec<Value> {
+    let (Some(ticket), Some(topic)) = (open_ticket(notice), topic) else {
+        return Vec::from_iter(link.map(|url| json!({ "action": "view", "label": ACK_LABEL, "url": url })));
     };
     // defib's token is never in a button: everybody who reads the topic would have it.
     let button = |label: &str, body: &str| json!({ "action": "http", "label": label, "url": topic, "body": body, "clear": true });
-    match people {
-        [] => vec![button(LABEL, ticket)],
-        people => {
-            people.iter().map(|name| button(&format!("{name} has seen it"), &format!("{ticket} {name}"))).collect()
+    match operators {
+        [] => vec![button(ACK_LABEL, ticket)],
+        operators => {
+            operators.iter().map(|name| button(&format!("{name} has seen it"), &format!("{ticket} {name}"))).collect()
         }
     }
 }
 
-pub(super) fn post(notice: &NoticeBody, quiet: bool, buttons: &[Value]) -> Post {
+pub(super) fn build_request(notice: &NoticeBody, quiet: bool, buttons: &[Value]) -> ReceiverRequest {
     // 5 keeps ringing, 3 rings once, 2 makes no sound.
     let priority = match notice.event {
         _ if quiet => "2",
         _ if notice.is_urgent() => "5",
         _ => "3",
     };
-    let sign = match notice.event {
+    let tag = match notice.event {
         NoticeEvent::Recovered => "white_check_mark",
         NoticeEvent::Unverifiable => "question",
         NoticeEvent::Acknowledged => "eyes",
@@ -39,10 +44,10 @@ pub(super) fn post(notice: &NoticeBody, quiet: bool, buttons: &[Value]) -> Post 
     let mut headers = vec![
         ("title", notice.title.clone()),
         ("priority", priority.to_owned()),
-        ("tags", sign.to_owned()),
+        ("tags", tag.to_owned()),
         // Since ntfy 2.16, a message with the same id replaces the earlier one. An id has up to 64 letters and digits.
-        ("x-sequence-id", super::hex(digest(&SHA256, notice.key.as_bytes()).as_ref())),
+        ("x-sequence-id", super::to_hex(digest(&SHA256, notice.key.as_bytes()).as_ref())),
     ];
     headers.extend((!buttons.is_empty()).then(|| ("actions", json!(buttons).to_string())));
-    Post { headers, body: notice.text.clone(), ..Post::default() }
+    ReceiverRequest { headers, body: notice.text.clone(), ..ReceiverRequest::default() }
 }

@@ -1,8 +1,8 @@
-//! Writes messages to the journal, then sends them to every receiver until it has accepted them.
+//! Writes notifications to the journal, then retries each receiver until it accepts them.
 //!
-//! A message is in the journal before it is sent, and the journal records how far each receiver has got. So a process
-//! that is killed at any moment loses no message: the next process sends the rest, with the same keys. Each receiver
-//! has its own task and its own bounded queue, and gets its messages in order.
+//! A notification is journaled before it is sent, and the journal records each receiver's progress. A process killed at
+//! any moment therefore loses nothing: the next process sends the rest, with the same keys. Each receiver has its own
+//! task and bounded queue, and gets its notifications in order.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -18,145 +18,151 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::alertmanager::AGAIN_EVERY;
-use super::answer::Doubt;
-use super::receiver::{SendError, tell};
-use super::{seen, together};
-use crate::hub::Hub;
+use super::alertmanager::RESEND_INTERVAL;
+use super::receiver::{SendError, send_notification};
+use super::response::ResponseError;
+use super::{acknowledge, merge};
+use crate::hub::StatusHub;
 
-/// The most messages that wait for a receiver. It does not get further ones.
-const QUEUE_MAX: usize = 1024;
-/// How long a message waits for the journal. After that, it is sent without being saved, because that is better than
-/// not sending it.
-const KEPT_WITHIN: Duration = Duration::from_secs(2);
-/// The first wait after a failure. Each wait is twice as long as the one before.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-const RETRY_WITHIN: Duration = Duration::from_secs(5 * 60);
-/// After so many unfamiliar answers, a message is given up. Each may have delivered a copy.
-const UNFAMILIAR_ANSWERS_MAX: u32 = 3;
+/// Maximum number of queued notifications per receiver. Further ones are dropped.
+const QUEUE_CAPACITY: usize = 1024;
+/// Timeout for the journal write. After it, the notification is sent unsaved rather than not at all.
+const JOURNAL_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// First retry delay. It doubles after each failure.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
+/// A notification is abandoned after this many unexpected responses. Each attempt may have delivered a copy.
+const MAX_UNEXPECTED_RESPONSES: u32 = 3;
 /// Older messages are no longer sent.
-const OLD: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_MESSAGE_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The queues of all receivers.
-pub(super) struct Outbox {
+pub(super) struct NotificationOutbox {
     journal: Weak<Journal>,
     clock: Clock,
-    /// Each with the task that sends its messages.
+    /// Each receiver with its queue and its delivery task.
     queues: Vec<(ReceiverConfig, mpsc::Sender<NoticeBody>, JoinSet<()>)>,
-    /// The names of the clusters.
-    watched: Vec<String>,
+    cluster_names: Vec<String>,
 }
 
-impl Outbox {
-    /// It has no receivers yet.
-    pub(super) fn new(journal: &Weak<Journal>, clock: Clock) -> Outbox {
-        Outbox { journal: journal.clone(), clock, queues: Vec::new(), watched: Vec::new() }
+impl NotificationOutbox {
+    /// Creates an outbox without receivers.
+    pub(super) fn new(journal: &Weak<Journal>, clock: Clock) -> NotificationOutbox {
+        NotificationOutbox { journal: journal.clone(), clock, queues: Vec::new(), cluster_names: Vec::new() }
     }
 
-    /// Ends the task of each receiver that is not among these. If a cluster is no longer `watched`, that of an
-    /// Alertmanager ends, too: it would send the cluster's alert again for ever.
-    pub(super) fn end_changed(&mut self, receivers: &[ReceiverConfig], watched: Vec<String>) {
-        let one_left = self.watched.iter().any(|name| !watched.contains(name));
-        self.queues.retain(|(to, ..)| receivers.contains(to) && !(one_left && to.kind == ReceiverKind::Alertmanager));
-        self.watched = watched;
+    /// Stops the task of each receiver that is not in `receivers`. If a cluster was removed, Alertmanager tasks stop
+    /// too, because they would resend that cluster's alert forever.
+    pub(super) fn stop_changed(&mut self, receivers: &[ReceiverConfig], cluster_names: Vec<String>) {
+        let cluster_removed = self.cluster_names.iter().any(|name| !cluster_names.contains(name));
+        self.queues.retain(|(receiver, ..)| {
+            receivers.contains(receiver) && !(cluster_removed && receiver.kind == ReceiverKind::Alertmanager)
+        });
+        self.cluster_names = cluster_names;
     }
 
-    /// Starts a task for each receiver that has none. `rows` are those of the journal, the oldest first. `open` are the
-    /// newest messages of outages that are not over.
+    /// Starts a task for each receiver that has none. `rows` are the journal records, oldest first. `open` holds the
+    /// latest notification of each ongoing outage.
     pub(super) async fn start_missing(
         &mut self,
         receivers: &[ReceiverConfig],
         rows: &[RecordRow],
         open: &[NoticeBody],
-        hub: &Arc<Hub>,
+        hub: &Arc<StatusHub>,
     ) {
-        let mut new = Vec::new();
-        for to in receivers {
-            if self.queues.iter().any(|(known, ..)| known == to) {
+        let mut cursors = Vec::new();
+        for receiver in receivers {
+            if self.queues.iter().any(|(known, ..)| known == receiver) {
                 continue;
             }
-            let (queue, waiting) = mpsc::channel(QUEUE_MAX);
-            let left = left(rows, &to.name).map(|left| sent(to, left));
+            let (queue, queue_rx) = mpsc::channel(QUEUE_CAPACITY);
+            let pending = undelivered(rows, &receiver.name).map(|pending| group_for_receiver(receiver, pending));
             // A new receiver only gets messages from now on.
-            new.extend(left.is_none().then(|| delivered(&to.name, "", self.clock)));
-            for notice in left.into_iter().flatten() {
+            cursors.extend(pending.is_none().then(|| delivery_record(&receiver.name, "", self.clock)));
+            for notice in pending.into_iter().flatten() {
                 let _ = queue.try_send(notice);
             }
-            let repeats = to.kind == ReceiverKind::Alertmanager;
-            let open = open.iter().filter(|_| repeats).map(|one| (alert_key(one), one.clone()));
+            let resends = receiver.kind == ReceiverKind::Alertmanager;
+            let open = open.iter().filter(|_| resends).map(|notice| (alert_key(notice), notice.clone()));
             let mut task = JoinSet::new();
-            task.spawn(deliver(to.clone(), waiting, open.collect(), self.journal.clone(), self.clock));
-            if to.seen_url_file.is_some() {
-                task.spawn(seen::listen(to.clone(), Arc::clone(hub)));
+            task.spawn(delivery_loop(receiver.clone(), queue_rx, open.collect(), self.journal.clone(), self.clock));
+            if receiver.seen_url_file.is_some() {
+                task.spawn(acknowledge::listen_for_acks(receiver.clone(), Arc::clone(hub)));
             }
-            self.queues.push((to.clone(), queue, task));
+            self.queues.push((receiver.clone(), queue, task));
         }
-        keep(&self.journal, new).await;
+        append_records(&self.journal, cursors).await;
     }
 
     /// Writes messages to the journal, and sends them.
-    pub(super) async fn post(&self, mut notices: Vec<NoticeBody>) {
+    pub(super) async fn enqueue(&self, mut notices: Vec<NoticeBody>) {
         if notices.is_empty() {
             return;
         }
-        together::sort(&mut notices);
-        let row = |notice: &NoticeBody| NewRecord {
+        merge::sort_for_grouping(&mut notices);
+        let to_record = |notice: &NoticeBody| NewRecord {
             at_ms: notice.at_ms,
             cluster: notice.cluster.clone(),
             body: RecordBody::Notice(notice.clone()),
         };
-        keep(&self.journal, notices.iter().map(row).collect()).await;
-        for (to, queue, _) in &self.queues {
-            for notice in sent(to, notices.clone()) {
+        append_records(&self.journal, notices.iter().map(to_record).collect()).await;
+        for (receiver, queue, _) in &self.queues {
+            for notice in group_for_receiver(receiver, notices.clone()) {
                 if let Err(error) = queue.try_send(notice) {
-                    let (to, key) = (&to.name, error.into_inner().key);
-                    tracing::error!(to, key, "a message is lost: {QUEUE_MAX} others wait for this receiver");
+                    let (receiver, key) = (&receiver.name, error.into_inner().key);
+                    tracing::error!(
+                        to = receiver,
+                        key,
+                        "a message is lost: {QUEUE_CAPACITY} others wait for this receiver"
+                    );
                 }
             }
         }
     }
 }
 
-/// The messages in the form for this receiver. Alertmanager and PagerDuty keep an alert for each cluster.
-fn sent(to: &ReceiverConfig, notices: Vec<NoticeBody>) -> Vec<NoticeBody> {
-    if matches!(to.kind, ReceiverKind::Alertmanager | ReceiverKind::PagerDuty) {
+/// Groups the notifications for this receiver, unless it is Alertmanager or PagerDuty, which keep one alert per
+/// cluster.
+fn group_for_receiver(receiver: &ReceiverConfig, notices: Vec<NoticeBody>) -> Vec<NoticeBody> {
+    if matches!(receiver.kind, ReceiverKind::Alertmanager | ReceiverKind::PagerDuty) {
         notices
     } else {
-        together::joined(&notices)
+        merge::group_notices(&notices)
     }
 }
 
-/// Writes rows to the journal. Returns whether they are on the disk.
-pub(super) async fn keep(journal: &Weak<Journal>, records: Vec<NewRecord>) -> bool {
+/// Appends records to the journal. Returns whether they reached the disk.
+pub(super) async fn append_records(journal: &Weak<Journal>, records: Vec<NewRecord>) -> bool {
     let Some(journal) = journal.upgrade() else { return false };
-    let (answer, answered) = oneshot::channel();
+    let (done_tx, done_rx) = oneshot::channel();
     journal.append(WriteBatch { records, ..WriteBatch::default() }, move |result| {
-        let _ = answer.send(result.is_ok());
+        let _ = done_tx.send(result.is_ok());
     });
     drop(journal);
-    matches!(timeout(KEPT_WITHIN, answered).await, Ok(Ok(true)))
+    matches!(timeout(JOURNAL_WRITE_TIMEOUT, done_rx).await, Ok(Ok(true)))
 }
 
-fn delivered(to: &str, key: &str, clock: Clock) -> NewRecord {
-    let body = RecordBody::Delivered(DeliveredBody { receiver: to.to_owned(), key: key.to_owned() });
+fn delivery_record(receiver: &str, key: &str, clock: Clock) -> NewRecord {
+    let body = RecordBody::Delivered(DeliveredBody { receiver: receiver.to_owned(), key: key.to_owned() });
     NewRecord { at_ms: clock.now().wall.0, cluster: String::new(), body }
 }
 
 /// The messages that a receiver has not accepted yet; `None` if the receiver is new.
-fn left(rows: &[RecordRow], to: &str) -> Option<Vec<NoticeBody>> {
-    let (mut left, mut known) = (Vec::<NoticeBody>::new(), false);
+fn undelivered(rows: &[RecordRow], receiver: &str) -> Option<Vec<NoticeBody>> {
+    let (mut pending, mut known) = (Vec::<NoticeBody>::new(), false);
     for row in rows {
         match &row.body {
-            RecordBody::Notice(notice) => left.push(notice.clone()),
-            RecordBody::Delivered(one) if one.receiver == to => {
+            RecordBody::Notice(notice) => pending.push(notice.clone()),
+            RecordBody::Delivered(delivery) if delivery.receiver == receiver => {
                 known = true;
-                let taken = left.iter().position(|notice| notice.key == one.key).map_or(0, |at| at + 1);
-                left.drain(..if one.key.is_empty() { left.len() } else { taken });
+                let accepted =
+                    pending.iter().position(|notice| notice.key == delivery.key).map_or(0, |index| index + 1);
+                pending.drain(..if delivery.key.is_empty() { pending.len() } else { accepted });
             }
             _ => {}
         }
     }
-    known.then_some(left)
+    known.then_some(pending)
 }
 
 /// Identifies the alert of an outage, also after its cluster was renamed.
@@ -164,82 +170,92 @@ fn alert_key(notice: &NoticeBody) -> String {
     format!("{}/{}", notice.original_cluster(), notice.thread)
 }
 
-/// Sends messages in order. Alertmanager gets each alert again and again until it is over.
-async fn deliver(
-    to: ReceiverConfig,
-    mut waiting: mpsc::Receiver<NoticeBody>,
-    mut open: BTreeMap<String, NoticeBody>,
+/// Sends notifications in order. Alertmanager alerts are resent periodically until they resolve.
+async fn delivery_loop(
+    receiver: ReceiverConfig,
+    mut queue: mpsc::Receiver<NoticeBody>,
+    mut open_alerts: BTreeMap<String, NoticeBody>,
     journal: Weak<Journal>,
     clock: Clock,
 ) {
-    let net = SubsystemHealthReporter::new(subsystem_health::SubsystemKind::Receiver, &to.name);
-    let mut again = interval(AGAIN_EVERY);
-    again.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let health = SubsystemHealthReporter::new(subsystem_health::SubsystemKind::Receiver, &receiver.name);
+    let mut resend = interval(RESEND_INTERVAL);
+    resend.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
-            notice = waiting.recv() => {
+            notice = queue.recv() => {
                 let Some(notice) = notice else { return };
-                until_taken(&to, &notice, &net, clock).await;
-                keep(&journal, vec![delivered(&to.name, &notice.key, clock)]).await;
+                send_with_retry(&receiver, &notice, &health, clock).await;
+                append_records(&journal, vec![delivery_record(&receiver.name, &notice.key, clock)]).await;
                 if notice.ends_thread() {
-                    open.remove(&alert_key(&notice));
-                } else if to.kind == ReceiverKind::Alertmanager {
-                    open.insert(alert_key(&notice), notice);
+                    open_alerts.remove(&alert_key(&notice));
+                } else if receiver.kind == ReceiverKind::Alertmanager {
+                    open_alerts.insert(alert_key(&notice), notice);
                 }
             }
-            _ = again.tick() => for notice in open.values() {
-                if let Err(error) = send_once(&to, notice, &net, clock.now().wall).await {
-                    tracing::warn!(to = to.name, %error, "an alert was not sent again");
+            _ = resend.tick() => for notice in open_alerts.values() {
+                if let Err(error) = send_once(&receiver, notice, &health, clock.now().wall).await {
+                    tracing::warn!(to = receiver.name, %error, "an alert was not sent again");
                 }
             }
         }
     }
 }
 
-/// Sends a message until it is accepted, refused for good, probably delivered, or too old.
-async fn until_taken(to: &ReceiverConfig, notice: &NoticeBody, net: &SubsystemHealthReporter, clock: Clock) {
-    let (mut wait, mut unfamiliar_answers) = (RETRY_AFTER, 0);
+/// Retries a notification until it is accepted, permanently rejected, probably delivered, or too old.
+async fn send_with_retry(
+    receiver: &ReceiverConfig,
+    notice: &NoticeBody,
+    health: &SubsystemHealthReporter,
+    clock: Clock,
+) {
+    let (mut backoff, mut unexpected_responses) = (INITIAL_BACKOFF, 0);
     loop {
         let now = clock.now().wall;
-        if now.since(UnixMs(notice.at_ms)) > OLD {
-            return tracing::error!(to = to.name, key = notice.key, "a message was not taken for a day: given up");
+        if now.since(UnixMs(notice.at_ms)) > MAX_MESSAGE_AGE {
+            return tracing::error!(
+                to = receiver.name,
+                key = notice.key,
+                "a message was not taken for a day: given up"
+            );
         }
-        let error = match send_once(to, notice, net, now).await {
-            Ok(said) => {
-                if let Some(doubt) = Doubt::tolerated(to.kind, &said) {
-                    tracing::warn!(to = to.name, key = notice.key, %doubt, "a message counts as taken");
+        let error = match send_once(receiver, notice, health, now).await {
+            Ok(body) => {
+                if let Some(warning) = ResponseError::tolerated(receiver.kind, &body) {
+                    tracing::warn!(to = receiver.name, key = notice.key, doubt = %warning, "a message counts as taken");
                 }
                 return;
             }
             Err(error) => error,
         };
-        if error.is_final(to.kind) {
-            return tracing::error!(to = to.name, key = notice.key, %error, "a message was refused");
+        if error.is_permanent(receiver.kind) {
+            return tracing::error!(to = receiver.name, key = notice.key, %error, "a message was refused");
         }
-        // A web page or an error says that the message was not delivered, so it does not count here.
-        unfamiliar_answers += u32::from(matches!(error, SendError::Unconfirmed { doubt: Doubt::Foreign(_), .. }));
-        if unfamiliar_answers == UNFAMILIAR_ANSWERS_MAX {
-            return tracing::error!(to = to.name, key = notice.key, %error, "a message was not confirmed: given up");
+        // An HTML page or an error body means that nothing was delivered, so neither counts here.
+        unexpected_responses +=
+            u32::from(matches!(error, SendError::Unconfirmed { cause: ResponseError::UnexpectedBody(_), .. }));
+        if unexpected_responses == MAX_UNEXPECTED_RESPONSES {
+            return tracing::error!(to = receiver.name, key = notice.key, %error, "a message was not confirmed: given up");
         }
-        if wait == RETRY_AFTER {
-            tracing::warn!(to = to.name, key = notice.key, %error, "a message was not taken; it is sent again");
+        if backoff == INITIAL_BACKOFF {
+            tracing::warn!(to = receiver.name, key = notice.key, %error, "a message was not taken; it is sent again");
         }
-        tokio::time::sleep(wait.mul_f64(jitter()).max(error.rest())).await;
-        wait = (wait * 2).min(RETRY_WITHIN);
+        tokio::time::sleep(backoff.mul_f64(jitter()).max(error.retry_after())).await;
+        backoff = (backoff * 2).min(MAX_BACKOFF);
     }
 }
 
-/// Sends a message once. The receiver counts as broken until it accepts one.
+/// Sends a notification once. After a failure, the receiver is unhealthy until it accepts one.
 async fn send_once(
-    to: &ReceiverConfig,
+    receiver: &ReceiverConfig,
     notice: &NoticeBody,
-    net: &SubsystemHealthReporter,
+    health: &SubsystemHealthReporter,
     now: UnixMs,
 ) -> Result<String, SendError> {
-    let sent = tell(to, notice, now).await;
-    net.report(sent.as_ref().err().map(ToString::to_string));
-    sent
+    let result = send_notification(receiver, notice, now).await;
+    health.report(result.as_ref().err().map(ToString::to_string));
+    result
 }
 
 /// A random factor from 0.75 to 1.25, so that not all retries come at once.

@@ -1,26 +1,26 @@
 //! PagerDuty's Events API, version 2: <https://developer.pagerduty.com/docs/send-alert-event>.
 //!
-//! An outage is an alert until it is over. Further triggers of an open alert only add to its log, and wake nobody. So a
-//! degraded cluster that fails gets a second, critical alert, and its first alert is resolved.
+//! An outage is an open alert until the cluster recovers. Further triggers of an open alert only add to its log and
+//! page nobody. So when a degraded cluster fails, it gets a second, critical alert, and the first is resolved.
 
 use defib_journal::{NoticeBody, NoticeEvent};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
-use super::http::Post;
-use super::seen::LABEL;
-use super::text::{Piece, cut, href, pieces};
+use super::acknowledge::ACK_LABEL;
+use super::http::ReceiverRequest;
+use super::text::{TextSpan, href, parse_spans, truncate};
 
-const SUMMARY_MAX: usize = 1_024;
+const MAX_SUMMARY_LEN: usize = 1_024;
 
-pub(super) fn posts(notice: &NoticeBody, link: Option<&str>, routing_key: &str) -> Vec<Post> {
-    // The key without its time names the cluster and the thread, and tells one rehearsal from another.
+pub(super) fn build_requests(notice: &NoticeBody, link: Option<&str>, routing_key: &str) -> Vec<ReceiverRequest> {
+    // The key without its timestamp identifies the cluster and the thread, and distinguishes rehearsals.
     let thread = notice.key.rsplit_once('/').map_or(notice.key.as_str(), |(thread, _)| thread);
     let event = |action: &str, critical: bool| {
         let key = digest(&SHA256, format!("{thread}/{}/{critical}", notice.since_ms).as_bytes());
-        json!({ "routing_key": routing_key, "event_action": action, "dedup_key": super::hex(key.as_ref()) })
+        json!({ "routing_key": routing_key, "event_action": action, "dedup_key": super::to_hex(key.as_ref()) })
     };
-    let trigger = || triggered(event("trigger", notice.critical), notice, link);
+    let trigger = || add_trigger_payload(event("trigger", notice.critical), notice, link);
     let mut events = match notice.event {
         NoticeEvent::Recovered => vec![event("resolve", true), event("resolve", false)],
         NoticeEvent::Acknowledged => Vec::new(),
@@ -28,27 +28,27 @@ pub(super) fn posts(notice: &NoticeBody, link: Option<&str>, routing_key: &str) 
         _ => vec![trigger()],
     };
     events.extend((notice.ack.is_some() && !notice.ends_thread()).then(|| event("acknowledge", notice.critical)));
-    events.iter().map(Post::json).collect()
+    events.iter().map(ReceiverRequest::json).collect()
 }
 
-fn triggered(mut event: Value, notice: &NoticeBody, link: Option<&str>) -> Value {
+fn add_trigger_payload(mut event: Value, notice: &NoticeBody, link: Option<&str>) -> Value {
     let severity = match notice.event {
         NoticeEvent::Test => "info",
         _ if notice.critical => "critical",
         _ => "warning",
     };
-    let runbook = notice.text.lines().flat_map(pieces).filter_map(|piece| match piece {
-        Piece::Link(url) => Some((url, "Runbook")),
-        Piece::Words(_) | Piece::Code(_) => None,
+    let runbook = notice.text.lines().flat_map(parse_spans).filter_map(|piece| match piece {
+        TextSpan::Link(url) => Some((url, "Runbook")),
+        TextSpan::Plain(_) | TextSpan::Code(_) => None,
     });
     let links =
-        runbook.chain(link.map(|url| (url, LABEL))).map(|(url, text)| json!({ "href": href(url), "text": text }));
+        runbook.chain(link.map(|url| (url, ACK_LABEL))).map(|(url, text)| json!({ "href": href(url), "text": text }));
     // A call or an SMS has only the summary.
-    let first: Vec<&str> = notice.text.lines().take(3).collect();
+    let first_lines: Vec<&str> = notice.text.lines().take(3).collect();
     event["client"] = json!("defib");
     event["links"] = links.collect();
     event["payload"] = json!({
-        "summary": cut(&format!("{}. {}", notice.title, first.join(" ")), SUMMARY_MAX),
+        "summary": truncate(&format!("{}. {}", notice.title, first_lines.join(" ")), MAX_SUMMARY_LEN),
         "source": if notice.cluster.is_empty() { "defib" } else { &notice.cluster },
         "severity": severity,
         "component": "control plane",

@@ -1,7 +1,6 @@
-//! One receiver: its address and secrets, and the requests that it gets. The files are read each time, so that defib
-//! picks up changes.
+//! Sends requests to one receiver. Its URL and secret files are reread for each request, so that changes take effect.
 //!
-//! Left out: when a message is sent or sent again (`outbox`).
+//! Scheduling and retries are in `outbox`.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -14,41 +13,42 @@ use defib_engine::time::UnixMs;
 use defib_journal::NoticeBody;
 use thiserror::Error;
 
-use super::answer::{Doubt, doubt};
 use super::connect::ProxySettings;
-use super::http::{Address, Login, Post};
-use super::{alertmanager, command, discord, heartbeat, http, ntfy, pagerduty, seen, slack, teams, telegram, webhook};
+use super::http::{BasicAuth, ReceiverEndpoint, ReceiverRequest};
+use super::response::{ResponseError, check_response};
+use super::{
+    acknowledge, alertmanager, command, discord, heartbeat, http, ntfy, pagerduty, slack, teams, telegram, webhook,
+};
 
 /// Shorter values are ordinary words, not secrets.
-const SECRET_BYTES_MIN: usize = 6;
-/// The longest wait that a receiver can ask for.
-const REST_MAX: Duration = Duration::from_secs(60 * 60);
+const MIN_SECRET_BYTES: usize = 6;
+/// Upper limit for the retry delay that a receiver requests.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
 
-/// Why a receiver has not accepted a message. No text here contains an address, a token, or the path of a file: a
-/// person may have written the secret where the path belongs.
+/// The reason why a receiver did not accept a notification. No message contains a URL, a token or a file path, because
+/// a user may have put the secret where the path belongs.
 #[derive(Clone, Debug, Error)]
 pub enum SendError {
-    /// A file with an address or a secret cannot be read.
-    #[error("the file that `{key}` names cannot be read: {why}")]
-    File {
-        /// The key in the configuration.
+    /// A URL or secret file cannot be read.
+    #[error("the file that `{key}` names cannot be read: {reason}")]
+    UnreadableFile {
+        /// The configuration key.
         key: &'static str,
-        /// The system's error.
-        why: String,
+        /// The OS error.
+        reason: String,
     },
-    /// The file has no valid address.
+    /// The file does not contain a valid URL.
     #[error("the first line of its file is no address such as https://ntfy.example/topic")]
-    NoAddress,
-    /// The port of the address is no port.
+    InvalidUrl,
     #[error("the port of the address in its file is not a number from 1 to 65535")]
-    NoPort,
-    /// The password in the address has a character that ends the authority.
+    InvalidPort,
+    /// The password in the URL contains a character that ends the URL's authority.
     #[error("its address has no valid port, or its password has `/`, `?` or `#`: write these as %2F, %3F and %23")]
     UnescapedPassword,
     /// A request has only one `Authorization` header.
     #[error("its address has a password, and it has a `token-file`: remove one of them")]
     PasswordAndToken,
-    /// The address of ntfy's second topic is sent in every message.
+    /// The URL of ntfy's acknowledgement topic is sent in every notification.
     #[error("its address has a password, which the button would show to every reader: remove it")]
     PasswordInButton,
     /// The proxy cannot be reached, or refuses the connection.
@@ -57,63 +57,56 @@ pub enum SendError {
     /// defib cannot use the proxy. This is only a warning.
     #[error("HTTPS_PROXY is no address such as http://proxy.example:3128, so defib connects directly")]
     UnsupportedProxy,
-    /// The secret cannot be a header's value.
+    /// The token is not a valid header value.
     #[error("the first line of the file that `token-file` names is no token")]
-    NoRequest,
+    InvalidToken,
     /// The configured file has no CA.
     #[error("no authorities for https are found in the file that `ca` names: it must be a PEM file")]
-    NoAuthority,
-    /// The system has no CAs.
+    InvalidCaFile,
     #[error(
         "no authorities for https are found: install ca-certificates, check SSL_CERT_FILE and SSL_CERT_DIR if they are \
          set, or name a PEM file with `ca`"
     )]
-    NoSystemAuthority,
-    /// DNS does not find the name.
+    NoSystemCas,
     #[error("the name in its address is not found: does this host's DNS work?")]
-    NoName,
+    DnsFailure,
     /// The connection failed, or the server does not speak HTTP.
     #[error("the connection failed: {0}")]
-    Trouble(#[from] ProbeError),
-    /// The answer came too late.
-    #[error("no answer within {} s", http::WITHIN.as_secs())]
-    Late,
-    /// The server answered, but did not accept the message.
-    #[error("it answers with status {status}{}", hint(*.status))]
-    Answered {
-        /// The HTTP status.
+    Connection(#[from] ProbeError),
+    #[error("no answer within {} s", http::REQUEST_TIMEOUT.as_secs())]
+    Timeout,
+    /// The server returned a non-2xx status.
+    #[error("it answers with status {status}{}", status_hint(*.status))]
+    HttpStatus {
         status: u16,
-        /// The beginning of its answer. It is for the person who tests the receiver, not for the log, because it may
-        /// repeat a secret.
-        said: String,
-        /// How long it asks us to wait.
-        rest: Option<Duration>,
+        /// The start of the response body. It is shown when testing the receiver but never logged, because it may echo
+        /// a secret.
+        body: String,
+        /// The retry delay that the server requested.
+        retry_after: Option<Duration>,
     },
-    /// The status is good, but the answer does not say that the message was accepted.
-    #[error("{doubt}")]
+    /// The status is 2xx, but the body does not confirm delivery.
+    #[error("{cause}")]
     Unconfirmed {
-        /// What is wrong with the answer.
-        doubt: Doubt,
-        /// Its beginning, as in [`SendError::Answered`].
-        said: String,
+        cause: ResponseError,
+        /// The start of the body, as in [`SendError::HttpStatus`].
+        body: String,
     },
-    /// A command's program did not start.
     #[error("its program cannot be started: {0}")]
-    NoProgram(String),
-    /// A command's program did not end in time.
-    #[error("its program did not end within {} s, and was killed", command::WITHIN.as_secs())]
-    Killed,
-    /// A command's program failed.
-    #[error("its program ended with {how}")]
-    Exited {
+    SpawnFailed(String),
+    /// The command did not exit in time and was killed.
+    #[error("its program did not end within {} s, and was killed", command::COMMAND_TIMEOUT.as_secs())]
+    CommandTimeout,
+    #[error("its program ended with {exit_status}")]
+    CommandFailed {
         /// The exit code, or the signal.
-        how: String,
-        /// The beginning of what it printed, as in [`SendError::Answered`].
-        said: String,
+        exit_status: String,
+        /// The start of the output, as in [`SendError::HttpStatus`].
+        output: String,
     },
 }
 
-fn hint(status: u16) -> &'static str {
+fn status_hint(status: u16) -> &'static str {
     match status {
         300..=399 => ": defib follows no redirect. Write the final address into the file that `url-file` names",
         401 | 403 => ": is the token or password right, in the file that `token-file` names or in the address?",
@@ -123,157 +116,168 @@ fn hint(status: u16) -> &'static str {
 }
 
 impl SendError {
-    /// The same message would get the same answer. Discord also restricts clients that keep using a deleted webhook.
-    pub(super) fn is_final(&self, kind: ReceiverKind) -> bool {
+    /// Whether a retry would get the same response. Discord also restricts clients that keep using a deleted webhook.
+    pub(super) fn is_permanent(&self, kind: ReceiverKind) -> bool {
         matches!(
             (self, kind),
-            (SendError::Answered { status: 400 | 413 | 422, .. }, _)
-                | (SendError::Answered { status: 404, .. }, ReceiverKind::Discord)
+            (SendError::HttpStatus { status: 400 | 413 | 422, .. }, _)
+                | (SendError::HttpStatus { status: 404, .. }, ReceiverKind::Discord)
         )
     }
 
-    /// How long the receiver asks us to wait.
-    pub(super) fn rest(&self) -> Duration {
+    /// Returns the retry delay that the receiver requested, or zero.
+    pub(super) fn retry_after(&self) -> Duration {
         match self {
-            SendError::Answered { rest: Some(rest), .. } => REST_MAX.min(*rest),
+            SendError::HttpStatus { retry_after: Some(delay), .. } => MAX_RETRY_AFTER.min(*delay),
             _ => Duration::ZERO,
         }
     }
 
-    /// The beginning of the receiver's answer. It is for the person who tests the receiver, not for the log.
+    /// Returns the start of the receiver's response. Show it when testing the receiver, but never log it.
     #[must_use]
-    pub fn said(&self) -> &str {
+    pub fn response_body(&self) -> &str {
         match self {
-            SendError::Answered { said, .. } | SendError::Unconfirmed { said, .. } | SendError::Exited { said, .. } => {
-                said
-            }
+            SendError::HttpStatus { body, .. }
+            | SendError::Unconfirmed { body, .. }
+            | SendError::CommandFailed { output: body, .. } => body,
             _ => "",
         }
     }
 }
 
-/// Sends a message in this receiver's form.
+/// Sends a notification in this receiver's format.
 ///
 /// # Errors
 /// [`SendError`]. The receiver may have accepted the message all the same.
-pub async fn tell(to: &ReceiverConfig, notice: &NoticeBody, now: UnixMs) -> Result<String, SendError> {
-    let (quiet, link) = (is_quiet(to, notice), seen::link(to, notice));
+pub async fn send_notification(
+    receiver: &ReceiverConfig,
+    notice: &NoticeBody,
+    now: UnixMs,
+) -> Result<String, SendError> {
+    let (quiet, link) = (is_quiet(receiver, notice), acknowledge::ack_link(receiver, notice));
     let link = link.as_deref();
-    let files = Files::of(to).await?;
-    let posts = match to.kind {
-        ReceiverKind::Command => return command::tell(to, notice, quiet, link).await,
-        ReceiverKind::Webhook => vec![webhook::post(notice, quiet, link, files.secret.as_deref())],
+    let secrets = ReceiverSecrets::load(receiver).await?;
+    let requests = match receiver.kind {
+        ReceiverKind::Command => return command::notify(receiver, notice, quiet, link).await,
+        ReceiverKind::Webhook => vec![webhook::build_request(notice, quiet, link, secrets.secret.as_deref())],
         ReceiverKind::Ntfy => {
-            // The message matters more than its button. `seen::listen` reports a file that cannot be used.
-            let topic = files.seen_url.as_deref().ok();
-            vec![ntfy::post(notice, quiet, &ntfy::buttons(notice, link, topic, &to.people))]
+            // Send the notification even without its button. `acknowledge::listen_for_acks` reports an unusable file.
+            let topic = secrets.ack_url.as_deref().ok();
+            vec![ntfy::build_request(notice, quiet, &ntfy::ack_buttons(notice, link, topic, &receiver.people))]
         }
-        ReceiverKind::Alertmanager => vec![alertmanager::post(notice, now)],
-        ReceiverKind::Heartbeat => vec![heartbeat::post("/log", notice.text.clone())],
-        ReceiverKind::Slack => vec![slack::post(notice, link)],
-        ReceiverKind::Discord => vec![discord::post(notice, quiet, link)],
-        ReceiverKind::Teams => vec![teams::post(notice, link)],
-        ReceiverKind::Telegram => vec![telegram::post(notice, quiet, link, &to.chat)],
-        ReceiverKind::PagerDuty => pagerduty::posts(notice, link, files.token.as_deref().unwrap_or_default()),
+        ReceiverKind::Alertmanager => vec![alertmanager::build_request(notice, now)],
+        ReceiverKind::Heartbeat => vec![heartbeat::build_request("/log", notice.text.clone())],
+        ReceiverKind::Slack => vec![slack::build_request(notice, link)],
+        ReceiverKind::Discord => vec![discord::build_request(notice, quiet, link)],
+        ReceiverKind::Teams => vec![teams::build_request(notice, link)],
+        ReceiverKind::Telegram => vec![telegram::build_request(notice, quiet, link, &receiver.chat)],
+        ReceiverKind::PagerDuty => {
+            pagerduty::build_requests(notice, link, secrets.token.as_deref().unwrap_or_default())
+        }
     };
-    files.send(to, posts).await
+    secrets.send(receiver, requests).await
 }
 
-/// The message makes no sound there: it comes in quiet hours, and is not urgent.
-fn is_quiet(to: &ReceiverConfig, notice: &NoticeBody) -> bool {
-    let quiet = to.quiet_hours.as_ref().is_some_and(|hours| hours.remaining(UnixMs(notice.at_ms)).is_some());
+/// Whether to deliver silently: the notification falls in quiet hours and is not urgent.
+fn is_quiet(receiver: &ReceiverConfig, notice: &NoticeBody) -> bool {
+    let quiet = receiver.quiet_hours.as_ref().is_some_and(|hours| hours.remaining(UnixMs(notice.at_ms)).is_some());
     quiet && !notice.is_urgent()
 }
 
-/// Sends one request.
-pub(super) async fn send(to: &ReceiverConfig, post: Post) -> Result<String, SendError> {
-    Files::of(to).await?.send(to, vec![post]).await
+pub(super) async fn send_request(receiver: &ReceiverConfig, request: ReceiverRequest) -> Result<String, SendError> {
+    ReceiverSecrets::load(receiver).await?.send(receiver, vec![request]).await
 }
 
-/// The address of a receiver's second topic, and the request that reads it.
-pub(super) async fn seen_topic(to: &ReceiverConfig) -> Result<(Address, Post), SendError> {
-    let files = Files::of(to).await?;
-    let authorization = files.authorization(to.kind)?;
-    let mut topic = files.seen_url?;
-    let server = |url: &str| http::parts(url).map(|(uri, _)| (uri.scheme().cloned(), uri.authority().cloned()));
-    let mut request = Post { path: "/json", ..Post::default() };
-    // Credentials go only to their own server. A token in the query is the button's, and may only be allowed to write.
-    if let Some(authorization) = authorization.filter(|_| server(&topic).ok() == server(&files.url).ok()) {
+/// Returns the endpoint of a receiver's acknowledgement topic, and the request that reads it.
+pub(super) async fn ack_topic_request(
+    receiver: &ReceiverConfig,
+) -> Result<(ReceiverEndpoint, ReceiverRequest), SendError> {
+    let secrets = ReceiverSecrets::load(receiver).await?;
+    let authorization = secrets.authorization(receiver.kind)?;
+    let mut topic = secrets.ack_url?;
+    let origin = |url: &str| http::parse_url(url).map(|(uri, _)| (uri.scheme().cloned(), uri.authority().cloned()));
+    let mut request = ReceiverRequest { path: "/json", ..ReceiverRequest::default() };
+    // Send credentials only to their own server. A token in the query belongs to the button, and may be write-only.
+    if let Some(authorization) = authorization.filter(|_| origin(&topic).ok() == origin(&secrets.url).ok()) {
         topic.truncate(topic.find('?').unwrap_or(topic.len()));
         request.headers.push(("authorization", authorization));
     }
-    Ok((address(topic, to.ca_file.clone()).await?, request))
+    Ok((load_endpoint(topic, receiver.ca_file.clone()).await?, request))
 }
 
-/// The first lines of a receiver's files.
-struct Files {
+/// The first line of each of a receiver's URL and secret files.
+struct ReceiverSecrets {
     /// Empty for a command.
     url: String,
     secret: Option<String>,
     token: Option<String>,
-    seen_url: Result<String, SendError>,
+    ack_url: Result<String, SendError>,
 }
 
-impl Files {
-    async fn of(to: &ReceiverConfig) -> Result<Files, SendError> {
-        let to = to.clone();
-        from_disk(move || {
-            let read = |file: Option<PathBuf>, key, used| file.map(|file| line(&file, key, used)).transpose();
-            let seen_url = read(to.seen_url_file, "seen-url-file", SecretKind::Text).map(Option::unwrap_or_default);
-            Ok(Files {
-                url: read(to.url_file, "url-file", SecretKind::Text)?.unwrap_or_default(),
-                secret: to.secret_file.as_deref().map(signing_secret).transpose()?,
-                token: read(to.token_file, "token-file", SecretKind::Token)?,
-                seen_url: seen_url.and_then(|url| topic_fault(&url).map_or(Ok(url), Err)),
+impl ReceiverSecrets {
+    async fn load(receiver: &ReceiverConfig) -> Result<ReceiverSecrets, SendError> {
+        let receiver = receiver.clone();
+        read_blocking(move || {
+            let read =
+                |file: Option<PathBuf>, key, usage| file.map(|file| read_first_line(&file, key, usage)).transpose();
+            let ack_url =
+                read(receiver.seen_url_file, "seen-url-file", SecretKind::Text).map(Option::unwrap_or_default);
+            Ok(ReceiverSecrets {
+                url: read(receiver.url_file, "url-file", SecretKind::Text)?.unwrap_or_default(),
+                secret: receiver.secret_file.as_deref().map(read_signing_secret).transpose()?,
+                token: read(receiver.token_file, "token-file", SecretKind::Token)?,
+                ack_url: ack_url.and_then(|url| validate_ack_topic(&url).map_or(Ok(url), Err)),
             })
         })
         .await
     }
 
-    /// The value of the header `Authorization`.
+    /// Returns the `Authorization` header value.
     fn authorization(&self, kind: ReceiverKind) -> Result<Option<String>, SendError> {
-        match (Login::of(&self.url), self.token.as_ref().filter(|_| has_bearer_token(kind))) {
+        match (BasicAuth::from_url(&self.url), self.token.as_ref().filter(|_| has_bearer_token(kind))) {
             (Some(_), Some(_)) => Err(SendError::PasswordAndToken),
             (Some(login), None) => Ok(Some(format!("Basic {}", login.encoded))),
             (None, token) => Ok(token.map(|token| format!("Bearer {token}"))),
         }
     }
 
-    /// Sends the requests in order, up to the first one that is not accepted. Returns the last answer.
-    async fn send(&self, to: &ReceiverConfig, posts: Vec<Post>) -> Result<String, SendError> {
-        let base = match to.kind {
-            ReceiverKind::Alertmanager => alertmanager::base(&self.url),
-            ReceiverKind::Discord => discord::base(&self.url),
-            ReceiverKind::Telegram => telegram::base(&self.url),
+    /// Sends the requests in order, stopping at the first failure. Returns the last response body.
+    async fn send(&self, receiver: &ReceiverConfig, requests: Vec<ReceiverRequest>) -> Result<String, SendError> {
+        let base = match receiver.kind {
+            ReceiverKind::Alertmanager => alertmanager::base_url(&self.url),
+            ReceiverKind::Discord => discord::base_url(&self.url),
+            ReceiverKind::Telegram => telegram::base_url(&self.url),
             _ => self.url.clone(),
         };
-        let address = address(base, to.ca_file.clone()).await?;
-        let authorization = self.authorization(to.kind)?;
-        let mut said = String::new();
-        for mut post in posts {
-            post.headers.extend(authorization.clone().map(|value| ("authorization", value)));
-            let answer = address.post(post).await.map_err(|error| match error {
-                SendError::Answered { status, said, rest } => {
-                    SendError::Answered { status, said: self.shown(&said), rest }
+        let endpoint = load_endpoint(base, receiver.ca_file.clone()).await?;
+        let authorization = self.authorization(receiver.kind)?;
+        let mut last_body = String::new();
+        for mut request in requests {
+            request.headers.extend(authorization.clone().map(|value| ("authorization", value)));
+            let response = endpoint.post(request).await.map_err(|error| match error {
+                SendError::HttpStatus { status, body, retry_after } => {
+                    SendError::HttpStatus { status, body: self.redact(&body), retry_after }
                 }
                 error => error,
             })?;
-            said = self.shown(&answer);
-            if let Some(doubt) = doubt(to.kind, &answer).filter(|_| Doubt::tolerated(to.kind, &answer).is_none()) {
-                return Err(SendError::Unconfirmed { doubt, said });
+            last_body = self.redact(&response);
+            if let Some(cause) = check_response(receiver.kind, &response)
+                .filter(|_| ResponseError::tolerated(receiver.kind, &response).is_none())
+            {
+                return Err(SendError::Unconfirmed { cause, body: last_body });
             }
         }
-        Ok(said)
+        Ok(last_body)
     }
 
-    /// The beginning of an answer, without the secrets that it repeats.
-    fn shown(&self, said: &str) -> String {
+    /// Returns the start of a response, with any echoed secrets removed.
+    fn redact(&self, body: &str) -> String {
         let parts = self.url.split(['/', '?', '&', '=']).skip(3);
-        let login = Login::of(&self.url);
+        let login = BasicAuth::from_url(&self.url);
         let parts = login.iter().flat_map(|login| [login.encoded.as_str(), &login.password]).chain(parts);
         let secrets = parts.chain(self.secret.as_deref()).chain(self.token.as_deref());
-        let secrets = secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN);
-        sanitize_detail(&secrets.fold(said.to_owned(), |said, secret| said.replace(secret, "…")))
+        let secrets = secrets.filter(|secret| secret.len() >= MIN_SECRET_BYTES);
+        sanitize_detail(&secrets.fold(body.to_owned(), |text, secret| text.replace(secret, "…")))
     }
 }
 
@@ -282,73 +286,75 @@ fn has_bearer_token(kind: ReceiverKind) -> bool {
     kind != ReceiverKind::PagerDuty
 }
 
-async fn address(url: String, ca: Option<PathBuf>) -> Result<Address, SendError> {
-    from_disk(move || Address::read(&url, ca.as_deref())).await
+async fn load_endpoint(url: String, ca: Option<PathBuf>) -> Result<ReceiverEndpoint, SendError> {
+    read_blocking(move || ReceiverEndpoint::parse(&url, ca.as_deref())).await
 }
 
-/// A disk that hangs blocks only its own thread.
-async fn from_disk<T: Send + 'static>(
+/// Runs `read` on a blocking thread with a timeout, so that a hung disk blocks only that thread.
+async fn read_blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, SendError> + Send + 'static,
 ) -> Result<T, SendError> {
-    let read = tokio::time::timeout(http::WITHIN, tokio::task::spawn_blocking(read)).await;
-    read.map_err(|_| SendError::Late)?.map_err(|_| SendError::Late)?
+    let result = tokio::time::timeout(http::REQUEST_TIMEOUT, tokio::task::spawn_blocking(read)).await;
+    result.map_err(|_| SendError::Timeout)?.map_err(|_| SendError::Timeout)?
 }
 
-/// What is wrong with the program of a command. Nothing is run.
+/// Returns an error if `program` is missing or not executable. Does not run it.
 #[must_use]
-pub fn program_fault(program: &Path) -> Option<SendError> {
-    let runs = |file: &Path| file.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
-    let folders = std::env::var_os("PATH").unwrap_or_default();
+pub fn validate_program(program: &Path) -> Option<SendError> {
+    let is_executable =
+        |file: &Path| file.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
+    let path_var = std::env::var_os("PATH").unwrap_or_default();
     let found = match program.components().count() {
-        1 => std::env::split_paths(&folders).any(|folder| runs(&folder.join(program))),
-        _ => runs(program),
+        1 => std::env::split_paths(&path_var).any(|dir| is_executable(&dir.join(program))),
+        _ => is_executable(program),
     };
-    (!found).then(|| SendError::NoProgram(format!("{} is not found, or is not executable", program.display())))
+    (!found).then(|| SendError::SpawnFailed(format!("{} is not found, or is not executable", program.display())))
 }
 
-/// What is wrong with the address of a receiver. Nothing is sent.
+/// Returns the error in a receiver's URL, if any. Sends nothing.
 #[must_use]
-pub fn address_fault(to: &ReceiverConfig, address: &str) -> Option<SendError> {
-    let has_both = Login::of(address).is_some() && to.token_file.is_some() && has_bearer_token(to.kind);
-    http::parts(address).err().or_else(|| has_both.then_some(SendError::PasswordAndToken))
+pub fn validate_url(receiver: &ReceiverConfig, address: &str) -> Option<SendError> {
+    let has_both =
+        BasicAuth::from_url(address).is_some() && receiver.token_file.is_some() && has_bearer_token(receiver.kind);
+    http::parse_url(address).err().or_else(|| has_both.then_some(SendError::PasswordAndToken))
 }
 
-/// What is wrong with the address of ntfy's second topic. Nothing is sent.
+/// Returns the error in the URL of ntfy's acknowledgement topic, if any. Sends nothing.
 #[must_use]
-pub fn topic_fault(address: &str) -> Option<SendError> {
-    http::parts(address).err().or_else(|| Login::of(address).map(|_| SendError::PasswordInButton))
+pub fn validate_ack_topic(address: &str) -> Option<SendError> {
+    http::parse_url(address).err().or_else(|| BasicAuth::from_url(address).map(|_| SendError::PasswordInButton))
 }
 
-/// Why the proxy is not used for an address that it is meant for.
+/// Returns an error if the proxy applies to `address` but is unsupported.
 #[must_use]
-pub fn proxy_fault(address: &str) -> Option<SendError> {
-    let (uri, _) = http::parts(address).ok()?;
+pub fn validate_proxy(address: &str) -> Option<SendError> {
+    let (uri, _) = http::parse_url(address).ok()?;
     ProxySettings::from_env().is_unsupported_for(&uri).then_some(SendError::UnsupportedProxy)
 }
 
-/// What is wrong with the file of a CA.
+/// Returns the error in a CA file, if any.
 #[must_use]
-pub fn authority_fault(ca: &Path) -> Option<SendError> {
-    http::trust(Some(ca)).err()
+pub fn validate_ca_file(ca: &Path) -> Option<SendError> {
+    http::tls_config(Some(ca)).err()
 }
 
-/// The secret that signs, as it is written. Any text can be a key, so quotes around it are only worth a warning.
-fn signing_secret(file: &Path) -> Result<String, SendError> {
+/// Reads the signing secret verbatim. Any text can be a key, so surrounding quotes only cause a warning.
+fn read_signing_secret(file: &Path) -> Result<String, SendError> {
     let key = "secret-file";
     check_available(file, key)?;
-    defib_base::file::read_first_line(file).map_err(|error| SendError::File { key, why: error.to_string() })
+    defib_base::file::read_first_line(file)
+        .map_err(|error| SendError::UnreadableFile { key, reason: error.to_string() })
 }
 
-/// The first line of a file.
-fn line(file: &Path, key: &'static str, used: SecretKind) -> Result<String, SendError> {
+fn read_first_line(file: &Path, key: &'static str, usage: SecretKind) -> Result<String, SendError> {
     check_available(file, key)?;
-    secret::read_secret(file, used).map_err(|error| SendError::File { key, why: error.to_string() })
+    secret::read_secret(file, usage).map_err(|error| SendError::UnreadableFile { key, reason: error.to_string() })
 }
 
 fn check_available(file: &Path, key: &'static str) -> Result<(), SendError> {
     if file.starts_with(CREDENTIALS_DIR_VAR) {
-        let why = "systemd hands it to the service alone. `defib notify test --help` shows the way".to_owned();
-        return Err(SendError::File { key, why });
+        let reason = "systemd hands it to the service alone. `defib notify test --help` shows the way".to_owned();
+        return Err(SendError::UnreadableFile { key, reason });
     }
     Ok(())
 }

@@ -1,30 +1,29 @@
 //! Slack's incoming webhooks: <https://docs.slack.dev/messaging/sending-messages-using-incoming-webhooks>.
 //!
-//! The text is a `rich_text` block. Slack takes its elements as they are, and looks for no mention and no link in them.
+//! The text is a `rich_text` block. Slack renders its elements verbatim, without parsing mentions or links.
 
 use defib_journal::NoticeBody;
 use serde_json::{Value, json};
 
-use super::http::Post;
-use super::seen::LABEL;
-use super::text::{Piece, cut, href, pieces};
+use super::acknowledge::ACK_LABEL;
+use super::http::ReceiverRequest;
+use super::text::{TextSpan, href, parse_spans, truncate};
 
-/// A header has 150 characters at most.
-const HEADER_MAX: usize = 150;
+const MAX_HEADER_LEN: usize = 150;
 
-pub(super) fn post(notice: &NoticeBody, link: Option<&str>) -> Post {
-    let words = |text: &str| json!({ "type": "text", "text": text });
-    let element = |piece: Piece<'_>| match piece {
-        Piece::Words(text) => words(text),
-        Piece::Code(text) => json!({ "type": "text", "text": text, "style": { "code": true } }),
-        Piece::Link(url) => json!({ "type": "link", "url": href(url) }),
+pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> ReceiverRequest {
+    let plain = |text: &str| json!({ "type": "text", "text": text });
+    let element = |piece: TextSpan<'_>| match piece {
+        TextSpan::Plain(text) => plain(text),
+        TextSpan::Code(text) => json!({ "type": "text", "text": text, "style": { "code": true } }),
+        TextSpan::Link(url) => json!({ "type": "link", "url": href(url) }),
     };
-    let line = |line| pieces(line).into_iter().map(element).chain([words("\n")]);
+    let line = |line| parse_spans(line).into_iter().map(element).chain([plain("\n")]);
     let mut elements: Vec<Value> = notice.text.lines().flat_map(line).collect();
     // A button would need an app that answers Slack's request about each click.
-    elements.extend(link.map(|url| json!({ "type": "link", "url": url, "text": LABEL })));
-    let header = json!({ "type": "plain_text", "text": cut(&notice.title, HEADER_MAX), "emoji": false });
-    Post::json(&json!({
+    elements.extend(link.map(|url| json!({ "type": "link", "url": url, "text": ACK_LABEL })));
+    let header = json!({ "type": "plain_text", "text": truncate(&notice.title, MAX_HEADER_LEN), "emoji": false });
+    ReceiverRequest::json(&json!({
         // A phone's notification shows this.
         "text": notice.title.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;"),
         "mrkdwn": false,

@@ -6,37 +6,38 @@
 use defib_journal::{NoticeBody, NoticeEvent};
 use serde_json::{Value, json};
 
-use super::http::Post;
-use super::seen::LABEL;
-use super::text::{Piece, href, pieces};
+use super::acknowledge::ACK_LABEL;
+use super::http::ReceiverRequest;
+use super::text::{TextSpan, href, parse_spans};
 
-pub(super) fn post(notice: &NoticeBody, link: Option<&str>) -> Post {
-    let open = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
-    let run = |piece: Piece<'_>| match piece {
-        Piece::Words(text) => json!({ "type": "TextRun", "text": text }),
-        Piece::Code(text) => json!({ "type": "TextRun", "text": text, "fontType": "Monospace" }),
-        Piece::Link(url) => json!({ "type": "TextRun", "text": url, "selectAction": open("Runbook", &href(url)) }),
+pub(super) fn build_request(notice: &NoticeBody, link: Option<&str>) -> ReceiverRequest {
+    let open_url = |title: &str, url: &str| json!({ "type": "Action.OpenUrl", "title": title, "url": url });
+    let text_run = |piece: TextSpan<'_>| match piece {
+        TextSpan::Plain(text) => json!({ "type": "TextRun", "text": text }),
+        TextSpan::Code(text) => json!({ "type": "TextRun", "text": text, "fontType": "Monospace" }),
+        TextSpan::Link(url) => {
+            json!({ "type": "TextRun", "text": url, "selectAction": open_url("Runbook", &href(url)) })
+        }
     };
     let block = |inlines: Vec<Value>| json!({ "type": "RichTextBlock", "inlines": inlines });
-    let colour = match notice.event {
+    let color = match notice.event {
         NoticeEvent::Recovered | NoticeEvent::Test => "Good",
         _ if notice.is_outage() => "Attention",
         _ => "Warning",
     };
-    let title =
-        json!({ "type": "TextRun", "text": notice.title, "size": "Large", "weight": "Bolder", "color": colour });
+    let title = json!({ "type": "TextRun", "text": notice.title, "size": "Large", "weight": "Bolder", "color": color });
     let lines = notice.text.lines().filter(|line| !line.is_empty());
-    let lines = lines.map(|line| block(pieces(line).into_iter().map(run).collect()));
+    let lines = lines.map(|line| block(parse_spans(line).into_iter().map(text_run).collect()));
     let card = json!({
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
         "type": "AdaptiveCard",
         // The first version with `TextRun`.
         "version": "1.2",
         "body": Vec::from_iter([block(vec![title])].into_iter().chain(lines)),
-        "actions": Vec::from_iter(link.map(|url| open(LABEL, url))),
+        "actions": Vec::from_iter(link.map(|url| open_url(ACK_LABEL, url))),
         "msteams": { "width": "Full" },
     });
-    Post::json(&json!({
+    ReceiverRequest::json(&json!({
         "type": "message",
         "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card }],
     }))

@@ -5,36 +5,36 @@
 use defib_journal::NoticeBody;
 use serde_json::json;
 
-use super::http::Post;
-use super::seen::LABEL;
-use super::text::{Piece, cut, href, pieces};
+use super::acknowledge::ACK_LABEL;
+use super::http::ReceiverRequest;
+use super::text::{TextSpan, href, parse_spans, truncate};
 
-const PATH: &str = "/sendMessage";
+const SEND_MESSAGE_PATH: &str = "/sendMessage";
 /// A message has 4,096 characters at most, without its tags. The text takes 3,000.
-const TITLE_MAX: usize = 500;
+const MAX_TITLE_LEN: usize = 500;
 /// Telegram ignores further tags, and the link is the last one. A text that needs more is sent as code as a whole.
-const TAGS_MAX: usize = 100;
+const MAX_TAGS: usize = 100;
 
-/// The bot's address without the method, which [`post`] adds. People copy the address with it, too.
-pub(super) fn base(address: &str) -> String {
-    let (place, query) = address.split_at(address.find('?').unwrap_or(address.len()));
-    format!("{}{query}", place.trim_end_matches('/').trim_end_matches(PATH))
+/// Strips the method from the bot's URL: [`build_request`] appends it, and users often configure it too.
+pub(super) fn base_url(address: &str) -> String {
+    let (url, query) = address.split_at(address.find('?').unwrap_or(address.len()));
+    format!("{}{query}", url.trim_end_matches('/').trim_end_matches(SEND_MESSAGE_PATH))
 }
 
-pub(super) fn post(notice: &NoticeBody, quiet: bool, link: Option<&str>, chat: &str) -> Post {
-    let anchor = |url: &str, text: &str| format!("<a href=\"{}\">{}</a>", html(url), html(text));
-    let piece = |piece: Piece<'_>| match piece {
-        Piece::Words(text) => text.split(' ').map(word).collect::<Vec<_>>().join(" "),
-        Piece::Code(text) => code(text),
-        Piece::Link(url) => anchor(&href(url), url),
+pub(super) fn build_request(notice: &NoticeBody, quiet: bool, link: Option<&str>, chat: &str) -> ReceiverRequest {
+    let anchor = |url: &str, text: &str| format!("<a href=\"{}\">{}</a>", escape_html(url), escape_html(text));
+    let span = |span: TextSpan<'_>| match span {
+        TextSpan::Plain(text) => text.split(' ').map(word).collect::<Vec<_>>().join(" "),
+        TextSpan::Code(text) => code_tag(text),
+        TextSpan::Link(url) => anchor(&href(url), url),
     };
-    let mut lines = vec![format!("<b>{}</b>", html(&cut(&notice.title, TITLE_MAX)))];
-    lines.extend(notice.text.lines().map(|line| pieces(line).into_iter().map(piece).collect::<String>()));
-    if lines.concat().matches("</").count() >= TAGS_MAX {
+    let mut lines = vec![format!("<b>{}</b>", escape_html(&truncate(&notice.title, MAX_TITLE_LEN)))];
+    lines.extend(notice.text.lines().map(|line| parse_spans(line).into_iter().map(span).collect::<String>()));
+    if lines.concat().matches("</").count() >= MAX_TAGS {
         lines.truncate(1);
-        lines.push(code(&notice.text));
+        lines.push(code_tag(&notice.text));
     }
-    lines.extend(link.map(|url| anchor(url, LABEL)));
+    lines.extend(link.map(|url| anchor(url, ACK_LABEL)));
     let message = json!({
         "chat_id": chat,
         "text": lines.join("\n"),
@@ -42,19 +42,23 @@ pub(super) fn post(notice: &NoticeBody, quiet: bool, link: Option<&str>, chat: &
         "link_preview_options": { "is_disabled": true },
         "disable_notification": quiet,
     });
-    Post { path: PATH, ..Post::json(&message) }
+    ReceiverRequest { path: SEND_MESSAGE_PATH, ..ReceiverRequest::json(&message) }
 }
 
 fn word(word: &str) -> String {
     let inner = word.trim_end_matches(['.', ',', ':', ';', ')']);
     let is_number = inner.trim_start_matches('(').parse::<f64>().is_ok();
-    if inner.contains(['@', '/', '#', '.']) && !is_number { code(inner) + &word[inner.len()..] } else { html(word) }
+    if inner.contains(['@', '/', '#', '.']) && !is_number {
+        code_tag(inner) + &word[inner.len()..]
+    } else {
+        escape_html(word)
+    }
 }
 
-fn code(text: &str) -> String {
-    format!("<code>{}</code>", html(text))
+fn code_tag(text: &str) -> String {
+    format!("<code>{}</code>", escape_html(text))
 }
 
-fn html(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

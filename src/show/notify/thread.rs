@@ -1,10 +1,9 @@
-//! Decides which message about a cluster is due. It is a pure function of the messages so far, the current state, and
-//! the time.
+//! Decides which notification about a cluster is due, as a pure function of the previous notifications, the current
+//! state and the time.
 //!
-//! One outage is one thread, however often its cause returns within an hour. A change for the worse is reported as soon
-//! as it has lasted for a short time. A change for the better must last longer each time that the cluster got worse
-//! again. So a cluster that keeps failing and recovering sends a handful of messages, not hundreds. Several reasons at
-//! once make one message, because every message shows the whole state.
+//! One outage is one thread, however often its cause returns within an hour. A deterioration is reported after a short
+//! delay. An improvement must last longer after each relapse, so a flapping cluster causes a handful of notifications,
+//! not hundreds. Simultaneous events produce one notification, because each notification shows the whole state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,88 +12,85 @@ use defib_engine::time::{ClockReading, HumanDuration, UnixMs};
 use defib_journal::body::FindingRef;
 use defib_journal::{NoticeBody, NoticeEvent, RecordBody};
 
-use super::seen;
-use super::text::{self, TEXT_BYTES_MAX};
-use crate::api::{Level, State};
-use crate::past::News;
+use super::acknowledge;
+use super::text::{self, MAX_TEXT_BYTES};
+use crate::api::{ClusterStateJson, HealthLevel};
+use crate::history::NotableEvent;
 
-/// Milliseconds on the process's own clock, which nobody can change. Negative values are before the process began.
-pub(crate) type Ms = i64;
+/// Milliseconds on the monotonic clock. Negative values are before the process started.
+pub(crate) type MonotonicMs = i64;
 
-const SECOND: Ms = 1_000;
-const MINUTE: Ms = 60 * SECOND;
-const HOUR: Ms = 60 * MINUTE;
+const SECOND: MonotonicMs = 1_000;
+const MINUTE: MonotonicMs = 60 * SECOND;
+const HOUR: MonotonicMs = 60 * MINUTE;
 
-/// If defib's own network breaks, all nodes stop answering. Only 3 s later does defib know that its own network is the
-/// cause.
-const OUTAGE_AFTER: Ms = 3 * SECOND + SECOND / 2;
-const DEGRADED_AFTER: Ms = 5 * MINUTE;
-/// After a restart, defib knows everything that it can know within some seconds.
-const BLIND_AFTER: Ms = MINUTE;
-/// How long an improvement must last before it is reported. Each time that the cluster gets worse again, this becomes
-/// four times as long, three times at most.
-const STEADY_FOR: Ms = 30 * SECOND;
-/// If a message is due within this time, it can join one that says the same about another cluster.
-const JOINS_WITHIN: Ms = 3 * SECOND;
-/// Another cause is reported after it has been the cause for this long, twice in a thread at most.
-const CAUSE_AFTER: Ms = 10 * SECOND;
-const CAUSES_MAX: u32 = 2;
+/// If defib's own network fails, all nodes stop responding, and defib needs 3 s to identify its network as the cause.
+const OUTAGE_DELAY: MonotonicMs = 3 * SECOND + SECOND / 2;
+const DEGRADED_DELAY: MonotonicMs = 5 * MINUTE;
+/// After a restart, defib's probes complete within seconds.
+const UNKNOWN_DELAY: MonotonicMs = MINUTE;
+/// How long an improvement must last before it is reported. Each relapse quadruples this, at most three times.
+const RECOVERY_DELAY: MonotonicMs = 30 * SECOND;
+/// A notification due within this time can be grouped with an identical one about another cluster.
+const GROUP_WINDOW: MonotonicMs = 3 * SECOND;
+/// A new root cause is reported after it has lasted this long, at most twice per thread.
+const CAUSE_CHANGE_DELAY: MonotonicMs = 10 * SECOND;
+const MAX_CAUSE_CHANGES: u32 = 2;
 /// The first reminder comes after an hour. The next ones come each time that the outage is twice as old, and at least
 /// once a day.
-const REMIND_AFTER: Ms = HOUR;
-const REMIND_WITHIN: Ms = 24 * HOUR;
+const MIN_REMINDER_INTERVAL: MonotonicMs = HOUR;
+const MAX_REMINDER_INTERVAL: MonotonicMs = 24 * HOUR;
 /// An outage within this time after the last one continues its thread.
-const SAME_FOR: Ms = HOUR;
-/// The shortest time between the last message and one about actions, which has all actions since then. It doubles each
-/// time.
-const ACTS_AFTER: Ms = 30 * SECOND;
+const THREAD_REOPEN_WINDOW: MonotonicMs = HOUR;
+/// Minimum time between the last notification and one that reports the actions since then. It doubles each time.
+const ACTION_REPORT_DELAY: MonotonicMs = 30 * SECOND;
 /// Older actions are not reported.
-const NEWS_FOR: Ms = 10 * MINUTE;
+const MAX_UPDATE_AGE: MonotonicMs = 10 * MINUTE;
 
-/// The messages about a cluster, and the events that none of them mentions yet, from the journal's rows.
+/// A cluster's notification state and its unreported events, rebuilt from journal records.
 #[derive(Clone, Debug, Default)]
-pub struct Thread {
+pub struct NotificationThread {
     /// The newest message, and when it was written.
-    last: Option<(Ms, NoticeBody)>,
+    last: Option<(MonotonicMs, NoticeBody)>,
     /// When the first message of the current thread was written.
-    began: Ms,
-    /// How often the thread has reported that the cluster got worse.
-    worse: u32,
-    /// How often it has reported another cause.
-    causes: u32,
-    /// How often it has reported actions.
-    acts: u32,
-    /// Actions and their results that no message has mentioned, a line each.
-    news: Option<(NoticeEvent, String)>,
+    started_at: MonotonicMs,
+    /// Number of deteriorations reported in this thread.
+    deteriorations: u32,
+    /// Number of root cause changes reported.
+    cause_changes: u32,
+    /// Number of notifications about actions.
+    action_reports: u32,
+    /// Unreported actions and their results, one per line.
+    pending_updates: Option<(NoticeEvent, String)>,
     /// The cluster's state, and since when.
-    level: Option<(Level, Ms)>,
-    /// The cause, and since when.
-    root: (Option<FindingRef>, Ms),
+    level: Option<(HealthLevel, MonotonicMs)>,
+    /// The root cause, and since when.
+    root_cause: (Option<FindingRef>, MonotonicMs),
 }
 
-impl Thread {
-    /// Applies a row of the journal that was written at `at`, with what the fold makes of it.
-    pub fn take(&mut self, body: &RecordBody, news: Option<News>, at: Ms, now: Ms) {
-        let event = match (body, news) {
-            (RecordBody::Notice(notice), _) => return self.sent(at, notice),
-            (_, Some(News::Acted)) => NoticeEvent::Acted,
-            (_, Some(News::Failed)) => NoticeEvent::Failed,
-            (_, Some(News::NeedsPerson)) => NoticeEvent::NeedsOperator,
-            (_, Some(News::Found { .. }) | None) => return,
+impl NotificationThread {
+    /// Applies a journal record written at `at`. `update` is what the history fold derived from the record.
+    pub fn apply_record(&mut self, body: &RecordBody, update: Option<NotableEvent>, at: MonotonicMs, now: MonotonicMs) {
+        let event = match (body, update) {
+            (RecordBody::Notice(notice), _) => return self.record_sent(at, notice),
+            (_, Some(NotableEvent::ActionTaken)) => NoticeEvent::Acted,
+            (_, Some(NotableEvent::RunFailed)) => NoticeEvent::Failed,
+            (_, Some(NotableEvent::NeedsOperator)) => NoticeEvent::NeedsOperator,
+            (_, Some(NotableEvent::FindingRaised { .. }) | None) => return,
         };
-        if now - at <= NEWS_FOR
-            && let Some(line) = text::news(body)
+        if now - at <= MAX_UPDATE_AGE
+            && let Some(line) = text::update_line(body)
         {
-            self.news = Some(match self.news.take() {
-                Some((known, text)) if text.len() < TEXT_BYTES_MAX => (known.max(event), text + "\n" + &line),
-                Some((known, _)) => (known.max(event), line),
+            self.pending_updates = Some(match self.pending_updates.take() {
+                Some((pending, text)) if text.len() < MAX_TEXT_BYTES => (pending.max(event), text + "\n" + &line),
+                Some((pending, _)) => (pending.max(event), line),
                 None => (event, line),
             });
         }
     }
 
-    /// The newest message, if its thread is not over.
-    pub(super) fn open(&self) -> Option<&NoticeBody> {
+    /// Returns the latest notification, unless the thread is resolved.
+    pub(super) fn open_notice(&self) -> Option<&NoticeBody> {
         self.last.as_ref().map(|(_, notice)| notice).filter(|notice| !notice.ends_thread())
     }
 
@@ -106,15 +102,16 @@ impl Thread {
         }
     }
 
-    /// The last message of an open thread whose cluster is no longer watched. Nothing else would resolve its alert.
+    /// Returns the final notification of an open thread whose cluster is no longer watched. Nothing else would resolve
+    /// its alert.
     pub(super) fn close(&mut self, now: ClockReading) -> Option<NoticeBody> {
-        let open = self.open()?;
+        let open = self.open_notice()?;
         let cluster = &open.cluster;
         let notice = NoticeBody {
             key: format!("{}/{}/{}", open.original_cluster(), open.thread, now.wall.0),
             event: NoticeEvent::Recovered,
             at_ms: now.wall.0,
-            state: Level::Unknown.name().to_owned(),
+            state: HealthLevel::Unknown.name().to_owned(),
             root: None,
             proposal: None,
             title: format!("{cluster}: no longer watched"),
@@ -123,106 +120,123 @@ impl Thread {
             ),
             ..open.clone()
         };
-        self.sent(since(now.wall.0, now), &notice);
+        self.record_sent(to_monotonic(now.wall.0, now), &notice);
         Some(notice)
     }
 
-    /// The cluster is well, as it was at the last check, and there is nothing to report.
-    pub(super) fn rests(&self, level: Level) -> bool {
-        let same = self.level.is_some_and(|(known, _)| known == Level::Well && calm(level) == Level::Well);
-        same && self.news.is_none() && self.open().is_none()
+    /// Whether the cluster is still healthy and there is nothing to report.
+    pub(super) fn is_idle(&self, level: HealthLevel) -> bool {
+        let same = self
+            .level
+            .is_some_and(|(known, _)| known == HealthLevel::Healthy && paging_level(level) == HealthLevel::Healthy);
+        same && self.pending_updates.is_none() && self.open_notice().is_none()
     }
 
-    /// The message that is due now, or soon for one of the reasons in `joins`. It then counts as sent.
-    pub fn say(&mut self, state: &State, now: ClockReading, joins: &[NoticeEvent]) -> Option<NoticeBody> {
-        let at = Ms::try_from(now.mono.0).unwrap_or(Ms::MAX);
-        let level = calm(state.headline.state);
+    /// Returns the notification that is due now, or due soon with an event in `group_events`, and records it as sent.
+    pub fn poll_notice(
+        &mut self,
+        state: &ClusterStateJson,
+        now: ClockReading,
+        group_events: &[NoticeEvent],
+    ) -> Option<NoticeBody> {
+        let at = MonotonicMs::try_from(now.mono.0).unwrap_or(MonotonicMs::MAX);
+        let level = paging_level(state.headline.state);
         if self.level.is_none_or(|(known, _)| known != level) {
             self.level = Some((level, at));
         }
         let root = state.root.as_ref();
         let root = root.map(|root| FindingRef { finding: root.finding.clone(), scope: root.scope.clone() });
-        if self.root.0 != root {
-            self.root = (root, at);
+        if self.root_cause.0 != root {
+            self.root_cause = (root, at);
         }
-        let soon = || self.due(state, at + JOINS_WITHIN).filter(|event| joins.contains(event));
-        let event = self.due(state, at).or_else(soon)?;
-        let notice = self.write(event, state, at, now.wall);
-        self.sent(at, &notice);
+        let due_soon = || self.due_event(state, at + GROUP_WINDOW).filter(|event| group_events.contains(event));
+        let event = self.due_event(state, at).or_else(due_soon)?;
+        let notice = self.build_notice(event, state, at, now.wall);
+        self.record_sent(at, &notice);
         Some(notice)
     }
 
-    fn due(&self, state: &State, now: Ms) -> Option<NoticeEvent> {
+    fn due_event(&self, state: &ClusterStateJson, now: MonotonicMs) -> Option<NoticeEvent> {
         let (level, since) = self.level?;
-        let open = self.open();
-        let known = open.and_then(|notice| Level::named(&notice.state)).map_or(Level::Well, calm);
-        let patience = |usual: Ms| usual << (2 * self.worse.saturating_sub(1)).min(6);
-        let (event, after) = match level {
-            Level::Well | Level::Risk => (NoticeEvent::Recovered, patience(STEADY_FOR)),
-            Level::Outage => (NoticeEvent::Outage, OUTAGE_AFTER),
-            Level::Degraded if known == Level::Outage => (NoticeEvent::Degraded, patience(STEADY_FOR)),
-            Level::Degraded => (NoticeEvent::Degraded, patience(DEGRADED_AFTER)),
-            Level::Unknown => (NoticeEvent::Unverifiable, patience(BLIND_AFTER)),
+        let open = self.open_notice();
+        let reported =
+            open.and_then(|notice| HealthLevel::from_name(&notice.state)).map_or(HealthLevel::Healthy, paging_level);
+        let with_backoff = |base: MonotonicMs| base << (2 * self.deteriorations.saturating_sub(1)).min(6);
+        let (event, delay) = match level {
+            HealthLevel::Healthy | HealthLevel::Risk => (NoticeEvent::Recovered, with_backoff(RECOVERY_DELAY)),
+            HealthLevel::Outage => (NoticeEvent::Outage, OUTAGE_DELAY),
+            HealthLevel::Degraded if reported == HealthLevel::Outage => {
+                (NoticeEvent::Degraded, with_backoff(RECOVERY_DELAY))
+            }
+            HealthLevel::Degraded => (NoticeEvent::Degraded, with_backoff(DEGRADED_DELAY)),
+            HealthLevel::Unknown => (NoticeEvent::Unverifiable, with_backoff(UNKNOWN_DELAY)),
         };
-        let lasts = now - since >= after;
-        let changed = (lasts && known != level && event != NoticeEvent::Recovered).then_some(event);
+        let is_stable = now - since >= delay;
+        let changed = (is_stable && reported != level && event != NoticeEvent::Recovered).then_some(event);
 
-        let proposal = state.proposal.as_ref().map(|one| &one.run);
+        let proposal = state.proposal.as_ref().map(|proposal| &proposal.run);
         let proposed =
             proposal.is_some() && self.last.as_ref().is_none_or(|(_, last)| last.proposal.as_ref() != proposal);
-        let (root, root_since) = &self.root;
-        let another = |notice: &NoticeBody| root.is_some() && notice.root != *root && now - root_since >= CAUSE_AFTER;
-        let hurts = matches!(level, Level::Degraded | Level::Outage);
-        let cause = hurts && self.causes < CAUSES_MAX && open.is_some_and(another);
-        let silence = |(at, _): &(Ms, NoticeBody)| now - at >= (at - self.began).clamp(REMIND_AFTER, REMIND_WITHIN);
-        let unseen = open.is_some_and(|notice| notice.ack.is_none());
-        // An outage that has just begun gets its own message, which asks for somebody again.
-        let seen = unseen && state.seen.is_some() && (level != Level::Outage || known == level);
-        let remind = hurts && unseen && self.last.as_ref().is_some_and(silence);
-        let sent_lately = self.last.as_ref().is_some_and(|(at, _)| now - at < ACTS_AFTER << self.acts.min(6));
-        let news =
-            self.news.as_ref().map(|(event, _)| *event).filter(|event| *event != NoticeEvent::Acted || !sent_lately);
+        let (root, root_since) = &self.root_cause;
+        let cause_differs =
+            |notice: &NoticeBody| root.is_some() && notice.root != *root && now - root_since >= CAUSE_CHANGE_DELAY;
+        let unhealthy = matches!(level, HealthLevel::Degraded | HealthLevel::Outage);
+        let cause = unhealthy && self.cause_changes < MAX_CAUSE_CHANGES && open.is_some_and(cause_differs);
+        let reminder_due = |(at, _): &(MonotonicMs, NoticeBody)| {
+            now - at >= (at - self.started_at).clamp(MIN_REMINDER_INTERVAL, MAX_REMINDER_INTERVAL)
+        };
+        let unacknowledged = open.is_some_and(|notice| notice.ack.is_none());
+        // A new outage gets its own notification, which needs a new acknowledgement.
+        let acknowledged =
+            unacknowledged && state.acknowledgement.is_some() && (level != HealthLevel::Outage || reported == level);
+        let remind = unhealthy && unacknowledged && self.last.as_ref().is_some_and(reminder_due);
+        let sent_recently =
+            self.last.as_ref().is_some_and(|(at, _)| now - at < ACTION_REPORT_DELAY << self.action_reports.min(6));
+        let update_event = self
+            .pending_updates
+            .as_ref()
+            .map(|(event, _)| *event)
+            .filter(|event| *event != NoticeEvent::Acted || !sent_recently);
         let reasons = [
             changed,
-            news,
+            update_event,
             proposed.then_some(NoticeEvent::Proposed),
             cause.then_some(NoticeEvent::Cause),
-            seen.then_some(NoticeEvent::Acknowledged),
+            acknowledged.then_some(NoticeEvent::Acknowledged),
             remind.then_some(NoticeEvent::Reminder),
         ];
-        // Actions are reported before the end, or together with it.
-        let over = lasts && event == NoticeEvent::Recovered && open.is_some();
-        reasons.into_iter().flatten().max().or(over.then_some(NoticeEvent::Recovered))
+        // Actions are reported before the recovery, or together with it.
+        let recovered = is_stable && event == NoticeEvent::Recovered && open.is_some();
+        reasons.into_iter().flatten().max().or(recovered.then_some(NoticeEvent::Recovered))
     }
 
-    fn write(&self, event: NoticeEvent, state: &State, at: Ms, wall: UnixMs) -> NoticeBody {
-        let continues = |(last, notice): &&(Ms, NoticeBody)| !notice.ends_thread() || at - last <= SAME_FOR;
-        let before = self.last.as_ref().filter(continues).map(|(_, notice)| notice);
-        let incident = state.incidents.iter().find(|one| Some(&one.root) == state.root.as_ref());
-        let named = || incident.map_or_else(|| "unknown".to_owned(), |one| one.incident.clone());
-        let thread = before.map_or_else(named, |notice| notice.thread.clone());
-        let since_ms = before.map(|notice| notice.since_ms).or(state.headline.since_ms).unwrap_or(wall.0);
+    fn build_notice(&self, event: NoticeEvent, state: &ClusterStateJson, at: MonotonicMs, wall: UnixMs) -> NoticeBody {
+        let continues =
+            |(last, notice): &&(MonotonicMs, NoticeBody)| !notice.ends_thread() || at - last <= THREAD_REOPEN_WINDOW;
+        let previous = self.last.as_ref().filter(continues).map(|(_, notice)| notice);
+        let incident = state.incidents.iter().find(|chain| Some(&chain.root) == state.root.as_ref());
+        let incident_id = || incident.map_or_else(|| "unknown".to_owned(), |chain| chain.incident.clone());
+        let thread = previous.map_or_else(incident_id, |notice| notice.thread.clone());
+        let since_ms = previous.map(|notice| notice.since_ms).or(state.headline.since_ms).unwrap_or(wall.0);
         let outage = state.headline.outage.as_ref();
         let ongoing_since_ms = outage.filter(|outage| outage.ended_ms.is_none()).map(|outage| outage.began_ms);
-        let outage_since_ms = self.open().and_then(|open| open.outage_since_ms).or(ongoing_since_ms);
-        let proposal = state.proposal.as_ref().map(|one| one.run.clone());
+        let outage_since_ms = self.open_notice().and_then(|open| open.outage_since_ms).or(ongoing_since_ms);
+        let proposal = state.proposal.as_ref().map(|proposal| proposal.run.clone());
         let between = |from_ms: i64, until_ms: i64| HumanDuration(UnixMs(until_ms).since(UnixMs(from_ms)));
         let level_since_ms = wall.0 - self.level.map_or(0, |(_, since)| at - since);
-        let grave = state.headline.state == Level::Outage || event == NoticeEvent::NeedsOperator;
-        let critical = grave || self.open().is_some_and(|open| open.critical);
-        // Who has seen a degraded cluster has not seen its outage.
-        let same = self.open().filter(|open| open.critical == critical && !open.ack_token.is_empty());
-        let seen = same.and_then(|open| open.ack.clone().or_else(|| state.seen.clone()));
-        let more = match event {
+        let is_severe = state.headline.state == HealthLevel::Outage || event == NoticeEvent::NeedsOperator;
+        let critical = is_severe || self.open_notice().is_some_and(|open| open.critical);
+        // Acknowledging a degraded cluster does not acknowledge its outage.
+        let same_ticket = self.open_notice().filter(|open| open.critical == critical && !open.ack_token.is_empty());
+        let ack = same_ticket.and_then(|open| open.ack.clone().or_else(|| state.acknowledgement.clone()));
+        let suffix = match event {
             NoticeEvent::Test | NoticeEvent::Outage | NoticeEvent::Degraded | NoticeEvent::Unverifiable => {
                 String::new()
             }
             NoticeEvent::Reminder => format!(" for {}", between(state.headline.since_ms.unwrap_or(since_ms), wall.0)),
             NoticeEvent::Cause => ", the cause is known".to_owned(),
             NoticeEvent::Acted => ", defib has acted".to_owned(),
-            NoticeEvent::Acknowledged => {
-                format!(", {} has seen it", seen.as_ref().map_or("somebody", |seen| &seen.name))
-            }
+            NoticeEvent::Acknowledged => format!(", {} has seen it", ack.as_ref().map_or("somebody", |ack| &ack.name)),
             NoticeEvent::Failed => ", what defib did has not helped".to_owned(),
             NoticeEvent::Proposed => format!(", {} waits for your approval", proposal.as_deref().unwrap_or("a run")),
             NoticeEvent::NeedsOperator => ", an operator is needed".to_owned(),
@@ -231,11 +245,11 @@ impl Thread {
                 None => format!(", recovered after {}", between(since_ms, level_since_ms)),
             },
         };
-        let words = format!("{}{more}", state.headline.state.title());
-        let news = self.news.as_ref().map_or("", |(_, text)| text);
-        // Playing the same rehearsal again gives the same times and incidents, so the key needs the process's name.
-        let (rehearsal, run) = if state.model { ("REHEARSAL ", state.process.as_str()) } else { ("", "") };
-        let renamed_from = self.open().and_then(|open| open.renamed_from.clone());
+        let summary = format!("{}{suffix}", state.headline.state.title());
+        let updates = self.pending_updates.as_ref().map_or("", |(_, text)| text);
+        // Replaying a rehearsal gives the same times and incidents, so the key must include the process name.
+        let (rehearsal, run) = if state.simulated { ("REHEARSAL ", state.process.as_str()) } else { ("", "") };
+        let renamed_from = self.open_notice().and_then(|open| open.renamed_from.clone());
         NoticeBody {
             key: format!("{run}{}/{thread}/{}", renamed_from.as_ref().unwrap_or(&state.cluster), wall.0),
             event,
@@ -246,39 +260,41 @@ impl Thread {
             outage_since_ms,
             at_ms: wall.0,
             state: state.headline.state.name().to_owned(),
-            root: self.root.0.clone(),
+            root: self.root_cause.0.clone(),
             proposal,
-            title: format!("{rehearsal}{}: {words}", state.cluster),
-            text: text::of(state, seen.as_ref().filter(|_| event != NoticeEvent::Recovered), news),
+            title: format!("{rehearsal}{}: {summary}", state.cluster),
+            text: text::render(state, ack.as_ref().filter(|_| event != NoticeEvent::Recovered), updates),
             other_clusters: BTreeMap::new(),
             critical,
-            ack_token: same.map_or_else(|| seen::ticket(wall.0, &words), |open| open.ack_token.clone()),
-            ack: seen,
+            ack_token: same_ticket
+                .map_or_else(|| acknowledge::new_ticket(wall.0, &summary), |open| open.ack_token.clone()),
+            ack,
         }
     }
 
-    fn sent(&mut self, at: Ms, notice: &NoticeBody) {
-        let opens = self.open().is_none();
+    fn record_sent(&mut self, at: MonotonicMs, notice: &NoticeBody) {
+        let opens = self.open_notice().is_none();
         if self.last.as_ref().is_none_or(|(_, last)| last.since_ms != notice.since_ms) {
-            (self.began, self.worse, self.causes, self.acts) = (at, 0, 0, 0);
+            (self.started_at, self.deteriorations, self.cause_changes, self.action_reports) = (at, 0, 0, 0);
         }
-        self.worse += u32::from(opens || matches!(notice.event, NoticeEvent::Outage | NoticeEvent::Unverifiable));
-        self.causes += u32::from(notice.event == NoticeEvent::Cause);
-        self.acts += u32::from(notice.event == NoticeEvent::Acted);
-        self.news = None;
+        self.deteriorations +=
+            u32::from(opens || matches!(notice.event, NoticeEvent::Outage | NoticeEvent::Unverifiable));
+        self.cause_changes += u32::from(notice.event == NoticeEvent::Cause);
+        self.action_reports += u32::from(notice.event == NoticeEvent::Acted);
+        self.pending_updates = None;
         self.last = Some((at, notice.clone()));
     }
 }
 
-/// A risk counts as well, because nobody must be woken for it.
-fn calm(level: Level) -> Level {
-    if level == Level::Risk { Level::Well } else { level }
+/// Treats `Risk` as healthy, because a risk must not page anybody.
+fn paging_level(level: HealthLevel) -> HealthLevel {
+    if level == HealthLevel::Risk { HealthLevel::Healthy } else { level }
 }
 
-/// When a row was written, by the process's own clock.
-pub(super) fn since(at_ms: i64, now: ClockReading) -> Ms {
+/// Converts a record's wall-clock time to the monotonic clock.
+pub(super) fn to_monotonic(at_ms: i64, now: ClockReading) -> MonotonicMs {
     let age = now.wall.since(UnixMs(at_ms)).min(Duration::from_secs(365 * 24 * 3_600));
-    Ms::try_from(now.mono.0).unwrap_or(Ms::MAX) - Ms::try_from(age.as_millis()).unwrap_or(0)
+    MonotonicMs::try_from(now.mono.0).unwrap_or(MonotonicMs::MAX) - MonotonicMs::try_from(age.as_millis()).unwrap_or(0)
 }
 
 #[cfg(test)]

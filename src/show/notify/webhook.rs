@@ -1,38 +1,43 @@
-//! Any program that accepts HTTP: the message as signed JSON, with a key that identifies a repeated message.
+//! Generic webhook receiver: the notification as signed JSON, with an idempotency key.
 
 use defib_journal::NoticeBody;
 use ring::hmac::{HMAC_SHA256, Key, sign};
 use serde::Serialize;
 
-use super::http::Post;
-use crate::api::VERSION;
+use super::http::ReceiverRequest;
+use crate::api::API_VERSION;
 
 /// The body of the request. Within a version, fields may be added, but never renamed or removed.
 #[derive(Serialize)]
-struct Body<'a> {
+struct WebhookPayload<'a> {
     version: u32,
-    /// It is a quiet hour of the receiver, so the message should make no sound.
+    /// The receiver is in its quiet hours, so the notification should make no sound.
     quiet: bool,
-    /// The link with which somebody says "I have seen it".
+    /// The acknowledgement link.
     #[serde(skip_serializing_if = "Option::is_none")]
     seen_link: Option<&'a str>,
     #[serde(flatten)]
     notice: &'a NoticeBody,
 }
 
-pub(super) fn body(notice: &NoticeBody, quiet: bool, seen_link: Option<&str>) -> String {
-    // Every key is a string, and every value is one of JSON's.
-    serde_json::to_string(&Body { version: VERSION, quiet, seen_link, notice }).unwrap_or_default()
+pub(super) fn json_payload(notice: &NoticeBody, quiet: bool, seen_link: Option<&str>) -> String {
+    // Cannot fail: all keys are strings and all values are JSON types.
+    serde_json::to_string(&WebhookPayload { version: API_VERSION, quiet, seen_link, notice }).unwrap_or_default()
 }
 
-pub(super) fn post(notice: &NoticeBody, quiet: bool, link: Option<&str>, secret: Option<&str>) -> Post {
-    let body = body(notice, quiet, link);
+pub(super) fn build_request(
+    notice: &NoticeBody,
+    quiet: bool,
+    link: Option<&str>,
+    secret: Option<&str>,
+) -> ReceiverRequest {
+    let body = json_payload(notice, quiet, link);
     let mut headers = vec![("content-type", "application/json".to_owned()), ("idempotency-key", notice.key.clone())];
     if let Some(secret) = secret {
         let signature = sign(&Key::new(HMAC_SHA256, secret.as_bytes()), body.as_bytes());
-        headers.push(("x-defib-signature", format!("sha256={}", super::hex(signature.as_ref()))));
+        headers.push(("x-defib-signature", format!("sha256={}", super::to_hex(signature.as_ref()))));
     }
-    Post { headers, body, ..Post::default() }
+    ReceiverRequest { headers, body, ..ReceiverRequest::default() }
 }
 
 #[cfg(test)]
@@ -42,14 +47,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_body_is_signed_as_openssl_signs_it() {
+    fn signature_matches_openssl() {
         if !defib_harness::has_program("openssl") {
             return;
         }
         let notice = NoticeBody { key: "prod/I-1/5".to_owned(), cluster: "prod".to_owned(), ..NoticeBody::default() };
-        let Post { headers, body, .. } = post(&notice, true, None, Some("secret"));
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("body");
+        let ReceiverRequest { headers, body, .. } = build_request(&notice, true, None, Some("secret"));
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("body");
         std::fs::write(&file, &body).unwrap();
         let mut openssl = std::process::Command::new("openssl");
         let output = openssl.args(["dgst", "-sha256", "-hmac", "secret", "-r"]).arg(&file).output().unwrap();
@@ -57,10 +62,16 @@ mod tests {
         let expected = format!("sha256={}", expected.split(' ').next().unwrap());
         assert!(headers.contains(&("x-defib-signature", expected)), "{headers:?}");
         assert!(headers.contains(&("idempotency-key", notice.key)));
-        let read: Value = serde_json::from_str(&body).unwrap();
-        assert_eq!((&read["version"], &read["quiet"], &read["cluster"]), (&1.into(), &true.into(), &"prod".into()));
+        let parsed: Value = serde_json::from_str(&body).unwrap();
+        assert_eq!(
+            (&parsed["version"], &parsed["quiet"], &parsed["cluster"]),
+            (&1.into(), &true.into(), &"prod".into())
+        );
         assert!(
-            !post(&NoticeBody::default(), false, None, None).headers.iter().any(|(name, _)| name.contains("signature"))
+            !build_request(&NoticeBody::default(), false, None, None)
+                .headers
+                .iter()
+                .any(|(name, _)| name.contains("signature"))
         );
     }
 }

@@ -1,65 +1,66 @@
 //! Blocked playbooks, grouped by what blocks them: a missing quorum that blocks six playbooks is one line.
 
-use crate::api::{HoldText, LiftedBy, blockers, grouped, shown};
+use crate::api::{BlockerJson, UnblockCategory, display_blockers, distinct_blockers, group_by_key};
 
-/// A playbook, its node, and what blocks it.
-type Held<'a> = (&'a str, &'a str, &'a [HoldText]);
+/// A playbook, its node and its blockers.
+type BlockedEntry<'a> = (&'a str, &'a str, &'a [BlockerJson]);
 
-/// One text for each block, with all playbooks that it blocks. The playbooks keep their order.
+/// Returns one line per blocker, with all playbooks that it blocks. The playbooks keep their order.
 #[must_use]
-pub fn by_cause<'a>(held: impl Iterator<Item = Held<'a>>) -> Vec<String> {
-    let held: Vec<Held<'_>> = held.collect();
-    let shown = shown(&held.iter().map(|(.., holds)| *holds).collect::<Vec<_>>());
-    let under = held.iter().zip(shown);
-    let under = under.filter_map(|((playbook, node, _), hold)| Some((hold?.text.as_str(), (*playbook, *node))));
-    let told = |(text, plans): (&str, Vec<(&str, &str)>)| {
-        let plans: Vec<String> = grouped(plans.into_iter())
+pub fn lines_by_blocker<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
+    let entries: Vec<BlockedEntry<'_>> = entries.collect();
+    let primary = display_blockers(&entries.iter().map(|(.., all_blockers)| *all_blockers).collect::<Vec<_>>());
+    let by_blocker = entries.iter().zip(primary);
+    let by_blocker =
+        by_blocker.filter_map(|((playbook, node, _), blocker)| Some((blocker?.text.as_str(), (*playbook, *node))));
+    let render = |(text, plans): (&str, Vec<(&str, &str)>)| {
+        let plans: Vec<String> = group_by_key(plans.into_iter())
             .iter()
             .map(|(playbook, nodes)| format!("{playbook} {}", nodes.join(" ")))
             .collect();
         format!("{}: {text}", plans.join(", "))
     };
-    grouped(under).into_iter().map(told).collect()
+    group_by_key(by_blocker).into_iter().map(render).collect()
 }
 
 /// A playbook with everything that blocks it.
 #[derive(Debug)]
-pub(crate) struct Blocked<'a> {
+pub(crate) struct BlockedPlaybook<'a> {
     pub(crate) playbook: &'a str,
     pub(crate) nodes: Vec<&'a str>,
-    /// Each block once, with its end if the text does not say it.
-    pub(crate) why: Vec<String>,
+    /// One text per blocker, with its unblock condition unless the text states it.
+    pub(crate) reasons: Vec<String>,
 }
 
 /// The playbooks in their order. If the same checks block a playbook on several nodes, it is listed once.
 #[must_use]
-pub(crate) fn each<'a>(held: impl Iterator<Item = Held<'a>>) -> Vec<Blocked<'a>> {
-    let held = held.map(|(playbook, node, holds)| {
-        let blockers = blockers(holds);
-        let checks: Vec<&str> = blockers.iter().map(|hold| hold.check.as_str()).collect();
+pub(crate) fn group_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<BlockedPlaybook<'a>> {
+    let entries = entries.map(|(playbook, node, all_blockers)| {
+        let blockers = distinct_blockers(all_blockers);
+        let checks: Vec<&str> = blockers.iter().map(|blocker| blocker.check.as_str()).collect();
         ((playbook, checks), (node, blockers))
     });
     // For a change of the cluster, the text already says what must change.
-    let why = |hold: &&HoldText| match hold.lifted_by {
-        LiftedBy::Change => hold.text.clone(),
-        LiftedBy::Time | LiftedBy::Person => format!("{}; {}", hold.text, hold.lifts),
+    let describe = |blocker: &&BlockerJson| match blocker.unblocked_by {
+        UnblockCategory::Change => blocker.text.clone(),
+        UnblockCategory::Time | UnblockCategory::Operator => format!("{}; {}", blocker.text, blocker.unblock_text),
     };
-    let alike = grouped(held).into_iter();
-    alike
-        .map(|((playbook, _), nodes)| Blocked {
+    let groups = group_by_key(entries).into_iter();
+    groups
+        .map(|((playbook, _), nodes)| BlockedPlaybook {
             playbook,
-            why: nodes.first().into_iter().flat_map(|(_, blockers)| blockers).map(why).collect(),
+            reasons: nodes.first().into_iter().flat_map(|(_, blockers)| blockers).map(describe).collect(),
             nodes: nodes.into_iter().map(|(node, _)| node).collect(),
         })
         .collect()
 }
 
-/// The same as lines.
+/// Renders [`group_by_playbook`] as lines.
 #[must_use]
-pub fn whole<'a>(held: impl Iterator<Item = Held<'a>>) -> Vec<String> {
-    let lines = |one: Blocked<'_>| {
-        let first = format!("  {} {}", one.playbook, one.nodes.join(" "));
-        [first].into_iter().chain(one.why.into_iter().map(|why| format!("    ✗ {why}")))
+pub fn lines_by_playbook<'a>(entries: impl Iterator<Item = BlockedEntry<'a>>) -> Vec<String> {
+    let lines = |blocked: BlockedPlaybook<'_>| {
+        let first = format!("  {} {}", blocked.playbook, blocked.nodes.join(" "));
+        [first].into_iter().chain(blocked.reasons.into_iter().map(|reason| format!("    ✗ {reason}")))
     };
-    each(held).into_iter().flat_map(lines).collect()
+    group_by_playbook(entries).into_iter().flat_map(lines).collect()
 }

@@ -1,37 +1,37 @@
-//! The state of each layer over the whole cluster, for the journal. The page draws it over time.
+//! The cluster-wide level of each layer, for the journal. The dashboard plots it over time.
 //!
-//! *Unknown is never healthy*: a layer is healthy only if its own probe is answered, nothing about it is wrong, and no
-//! outage of it is unknown.
+//! *Unknown is never healthy*: a layer is healthy only if its own probe succeeds, it has no finding, and none of its
+//! outage rules is unknown.
 
 use defib_engine::finding::StackLayer;
 use defib_engine::status::{ClusterStatus, Finding};
 use defib_journal::RecordBody;
 
-use crate::api::Level;
+use crate::api::HealthLevel;
 
-/// The level of a finding. A finding that comes and goes and is absent now is a risk at most.
-fn level_of(status: &ClusterStatus, finding: &Finding) -> Option<Level> {
-    let level = Level::of_rule(finding.key.rule)?;
-    Some(if status.flapping_absent.contains(&finding.key) { level.min(Level::Risk) } else { level })
+/// Returns a finding's level. An intermittent finding that is currently absent is at most a risk.
+fn finding_level(status: &ClusterStatus, finding: &Finding) -> Option<HealthLevel> {
+    let level = HealthLevel::from_rule(finding.key.rule)?;
+    Some(if status.flapping_absent.contains(&finding.key) { level.min(HealthLevel::Risk) } else { level })
 }
 
 /// The state of a layer over the whole cluster.
 #[must_use]
-pub fn layer(status: &ClusterStatus, layer: StackLayer) -> Level {
+pub fn layer(status: &ClusterStatus, layer: StackLayer) -> HealthLevel {
     if status.self_isolated {
-        return Level::Unknown;
+        return HealthLevel::Unknown;
     }
-    let found = status.findings.iter().filter(|finding| finding.layer == layer);
-    let found = found.filter_map(|finding| level_of(status, finding)).max();
-    let unknown = status.unknown.iter().any(|one| one.layer == layer && one.makes_layer_unknown());
-    let unknown = unknown.then_some(Level::Unknown);
-    found.max(unknown).unwrap_or(Level::Well)
+    let worst = status.findings.iter().filter(|finding| finding.layer == layer);
+    let worst = worst.filter_map(|finding| finding_level(status, finding)).max();
+    let unknown = status.unknown.iter().any(|unknown| unknown.layer == layer && unknown.makes_layer_unknown());
+    let unknown = unknown.then_some(HealthLevel::Unknown);
+    worst.max(unknown).unwrap_or(HealthLevel::Healthy)
 }
 
 /// Every layer's level as a record's body: `{"machine": "well", "etcd": "outage", …}`.
 #[must_use]
-pub fn body(status: &ClusterStatus) -> RecordBody {
-    let pair = |one: StackLayer| (one.name().to_owned(), layer(status, one).name().to_owned());
+pub fn record_body(status: &ClusterStatus) -> RecordBody {
+    let pair = |row_layer: StackLayer| (row_layer.name().to_owned(), layer(status, row_layer).name().to_owned());
     RecordBody::Layers(StackLayer::ROWS.into_iter().map(pair).collect())
 }
 
@@ -46,10 +46,10 @@ mod tests {
     use defib_engine::time::MonotonicTime;
 
     use super::*;
-    use crate::api::{self, Cell, Frame};
+    use crate::api::{self, StateContext, StatusCell};
 
-    fn cell(status: &ClusterStatus, layer: StackLayer, subject: &FindingSubject) -> Cell {
-        api::state(Frame::default(), Some(status)).cell(layer, &subject.to_string())
+    fn cell(status: &ClusterStatus, layer: StackLayer, subject: &FindingSubject) -> StatusCell {
+        api::build_cluster_state(StateContext::default(), Some(status)).cell(layer, &subject.to_string())
     }
 
     fn key(rule: &'static str, node: &str) -> FindingKey {
@@ -67,11 +67,11 @@ mod tests {
             explained_by: Vec::new(),
         };
         let containers = UnknownReason::NotConfigured(ProbeKind::TalosContainers);
-        let unknown = |rule, node, layer, why| UnknownCondition {
+        let unknown = |rule, node, layer, reason| UnknownCondition {
             key: key(rule, node),
             layer,
             class: Severity::Outage,
-            reason: why,
+            reason,
         };
         ClusterStatus {
             findings: vec![finding],
@@ -83,7 +83,7 @@ mod tests {
                     StackLayer::Apiserver,
                     UnknownReason::NotConfigured(ProbeKind::Apiserver),
                 ),
-                // On kubeadm nobody lists the containers.
+                // On kubeadm, containers are not probed.
                 unknown("scheduler-crash-looping", "cp3", StackLayer::Apiserver, containers),
             ],
             ..ClusterStatus::default()
@@ -93,18 +93,18 @@ mod tests {
     #[test]
     fn a_member_without_a_leader_is_not_ok() {
         let mut status = status();
-        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).word, "ok");
+        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).label, "ok");
         let mut lost = status.findings[0].clone();
         lost.key = FindingKey { rule: defib_engine::diagnosis::ETCD_NO_LEADER, subject: FindingSubject::Cluster };
         status.findings.push(lost.clone());
-        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).word, "no leader");
-        assert_eq!(cell(&status, StackLayer::Machine, &key("", "cp3").subject).word, "ok");
+        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).label, "no leader");
+        assert_eq!(cell(&status, StackLayer::Machine, &key("", "cp3").subject).label, "ok");
         status.flapping_absent.insert(lost.key);
-        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).word, "ok");
+        assert_eq!(cell(&status, StackLayer::Etcd, &key("", "cp3").subject).label, "ok");
     }
 
     #[test]
-    fn no_tick_stands_where_the_cause_is() {
+    fn root_cause_cell_never_shows_ok() {
         let cells = |root: FindingKey, open: bool, layer| {
             let mut status = ClusterStatus { unknown: Vec::new(), ..status() };
             // If the root's rule is open on another node, that is the root.
@@ -112,10 +112,10 @@ mod tests {
                 status.findings[0].key.rule = "etcd-member-hung";
             }
             let rule = defib_engine::diagnosis::find_rule(root.rule).unwrap();
-            let own =
+            let root_finding =
                 Finding { key: root.clone(), layer: rule.layer(), class: rule.class, ..status.findings[0].clone() };
-            status.findings.extend(open.then_some(own));
-            let findings = status.findings.iter().map(|one| one.key.clone()).collect();
+            status.findings.extend(open.then_some(root_finding));
+            let findings = status.findings.iter().map(|finding| finding.key.clone()).collect();
             let (id, opened, state) = ("I-1".to_owned(), MonotonicTime(0), IncidentState::Open);
             status.incidents.push(Incident {
                 id,
@@ -138,31 +138,31 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_now_is_a_risk_and_who_is_cut_off_knows_nothing() {
+    fn absent_intermittent_finding_is_risk_and_isolation_is_unknown() {
         let down = key("etcd-member-down", "cp1");
-        let passing = ClusterStatus { flapping_absent: [down.clone()].into(), ..status() };
-        let told = cell(&passing, StackLayer::Etcd, &down.subject);
-        assert_eq!((told.level, told.word.as_str()), (Level::Risk, "unstable"));
-        let cut_off = ClusterStatus { self_isolated: true, ..status() };
+        let intermittent = ClusterStatus { flapping_absent: [down.clone()].into(), ..status() };
+        let actual = cell(&intermittent, StackLayer::Etcd, &down.subject);
+        assert_eq!((actual.level, actual.label.as_str()), (HealthLevel::Risk, "unstable"));
+        let isolated = ClusterStatus { self_isolated: true, ..status() };
         assert_eq!(
-            (cell(&cut_off, StackLayer::Etcd, &down.subject).level, layer(&cut_off, StackLayer::Etcd)),
-            (Level::Unknown, Level::Unknown)
+            (cell(&isolated, StackLayer::Etcd, &down.subject).level, layer(&isolated, StackLayer::Etcd)),
+            (HealthLevel::Unknown, HealthLevel::Unknown)
         );
     }
 
     #[test]
-    fn what_is_wrong_is_told_before_what_is_unknown_and_unknown_is_never_well() {
+    fn findings_outrank_unknown_and_unknown_is_never_healthy() {
         let status = status();
         let at = |layer, node: &str| cell(&status, layer, &FindingSubject::Node(node.to_owned()));
         assert_eq!(
-            (at(StackLayer::Etcd, "cp1").level, at(StackLayer::Etcd, "cp1").word.as_str()),
-            (Level::Degraded, "down")
+            (at(StackLayer::Etcd, "cp1").level, at(StackLayer::Etcd, "cp1").label.as_str()),
+            (HealthLevel::Degraded, "down")
         );
-        assert_eq!(at(StackLayer::Etcd, "cp2").level, Level::Well);
-        assert_eq!(at(StackLayer::Apiserver, "cp2").word, "not watched");
-        assert_eq!(at(StackLayer::Apiserver, "cp2").level, Level::Unknown);
-        assert_eq!(at(StackLayer::Apiserver, "cp3").level, Level::Well);
-        let RecordBody::Layers(levels) = body(&status) else { unreachable!("the layers' own body") };
+        assert_eq!(at(StackLayer::Etcd, "cp2").level, HealthLevel::Healthy);
+        assert_eq!(at(StackLayer::Apiserver, "cp2").label, "not watched");
+        assert_eq!(at(StackLayer::Apiserver, "cp2").level, HealthLevel::Unknown);
+        assert_eq!(at(StackLayer::Apiserver, "cp3").level, HealthLevel::Healthy);
+        let RecordBody::Layers(levels) = record_body(&status) else { unreachable!("the layers' own body") };
         assert_eq!(levels["etcd"], "degraded");
         assert_eq!(levels["apiserver"], "unknown");
         assert_eq!(levels["vip"], "well");

@@ -9,74 +9,78 @@ use defib_journal::body::{
 };
 use serde_json::Value;
 
-use crate::api::Headline;
+use crate::api::ClusterHeadline;
 
-/// A line of the story: its label and its text.
+/// A journal record rendered as a label and a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct RecordLine {
     /// The kind of event, in a word.
     pub label: Cow<'static, str>,
     /// What happened.
     pub text: String,
 }
 
-impl std::fmt::Display for Line {
+impl std::fmt::Display for RecordLine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:<9} {}", self.label, self.text)
     }
 }
 
-/// The line for a record's body. None for states, which the screens show instead, and for delivered messages.
+/// Renders a record body as a line. `None` for states, which the screens show instead, and for deliveries.
 #[must_use]
-pub fn of(body: &RecordBody) -> Option<Line> {
+pub fn from_body(body: &RecordBody) -> Option<RecordLine> {
     let (label, text) = match body {
         RecordBody::Layers(_) | RecordBody::State(_) | RecordBody::Delivered(_) | RecordBody::Successors(_) => {
             return None;
         }
-        RecordBody::Start(one) => ("start", start(one)),
+        RecordBody::Start(record) => ("start", start(record)),
         RecordBody::Reload(ReloadBody { requested_by: by, file, changes, refused: false, .. }) => {
             ("reload", format!("{by} loaded {file}: {}", changes.join("; ")))
         }
         RecordBody::Reload(ReloadBody { requested_by: by, file, changes, .. }) => {
             ("reload", format!("{by} could not load {file}, so nothing has changed: {}", changes.join("; ")))
         }
-        RecordBody::ShuttingDown(one) => ("ending", one.text.clone()),
-        RecordBody::Stop(one) => ("stop", one.text.clone()),
-        RecordBody::LossAcknowledged(one) => ("journal", one.text.clone()),
-        RecordBody::Finding(one) => {
-            ("finding", format!("{} {}: {}", named(&one.finding, &one.scope), one.change, one.text))
+        RecordBody::ShuttingDown(record) => ("ending", record.text.clone()),
+        RecordBody::Stop(record) => ("stop", record.text.clone()),
+        RecordBody::LossAcknowledged(record) => ("journal", record.text.clone()),
+        RecordBody::Finding(record) => {
+            ("finding", format!("{} {}: {}", finding_label(&record.finding, &record.scope), record.change, record.text))
         }
-        RecordBody::Incident(one) => ("incident", format!("{} {}: {}", one.incident, one.state, one.text)),
+        RecordBody::Incident(record) => ("incident", format!("{} {}: {}", record.incident, record.state, record.text)),
         RecordBody::Blocker(BlockerBody {
             playbook,
             node,
             check,
             change: ConditionChange::Raised,
             text,
-            unblock_condition: lifts,
+            unblock_condition,
             ..
-        }) => ("hold", format!("{playbook} {node}: {check}: {text}; {lifts}")),
-        RecordBody::Blocker(one) => ("hold", format!("{} {}: {} lifted", one.playbook, one.node, one.check)),
-        RecordBody::Announced(one) => {
-            ("announced", format!("{} {} on {}: {}", one.run, one.playbook, one.node, one.text))
+        }) => ("hold", format!("{playbook} {node}: {check}: {text}; {unblock_condition}")),
+        RecordBody::Blocker(record) => {
+            ("hold", format!("{} {}: {} lifted", record.playbook, record.node, record.check))
         }
-        RecordBody::Decision(one) => ("decision", decision(one)),
-        RecordBody::Outcome(one) => ("acted", format!("{} {}: {}: {}", one.run, one.action, one.outcome, one.text)),
-        RecordBody::Run(one) => ("run", format!("{} {}: {}", one.run, one.state, one.text)),
+        RecordBody::Announced(record) => {
+            ("announced", format!("{} {} on {}: {}", record.run, record.playbook, record.node, record.text))
+        }
+        RecordBody::Decision(record) => ("decision", decision(record)),
+        RecordBody::Outcome(record) => {
+            ("acted", format!("{} {}: {}: {}", record.run, record.action, record.outcome, record.text))
+        }
+        RecordBody::Run(record) => ("run", format!("{} {}: {}", record.run, record.state, record.text)),
         RecordBody::Harm(HarmBody { run, playbook, node, text, ack_command: acknowledged_by, .. }) => {
             let next = format!("defib does nothing more here until a person has looked, then: {acknowledged_by}");
             ("harm", format!("after {run} ({playbook} on {node}): {text}; {next}"))
         }
-        RecordBody::Command(one) => ("command", command(one)),
-        RecordBody::Changed(one) => ("changed", one.text.clone()),
-        RecordBody::Route(one) => ("route", one.text.clone()),
-        RecordBody::Notice(one) => ("notice", one.title.clone()),
+        RecordBody::Command(record) => ("command", command(record)),
+        RecordBody::Changed(record) => ("changed", record.text.clone()),
+        RecordBody::Route(record) => ("route", record.text.clone()),
+        RecordBody::Notice(record) => ("notice", record.title.clone()),
         RecordBody::Other { kind, body } => {
             let text = body.get("text").and_then(Value::as_str).map_or_else(|| body.to_string(), str::to_owned);
-            return Some(Line { label: Cow::Owned(kind.clone()), text });
+            return Some(RecordLine { label: Cow::Owned(kind.clone()), text });
         }
     };
-    Some(Line { label: Cow::Borrowed(label), text })
+    Some(RecordLine { label: Cow::Borrowed(label), text })
 }
 
 /// The clusters, the mode, the allowed playbooks, the journal and the listener. Older records have fewer fields.
@@ -85,22 +89,22 @@ fn start(start: &StartBody) -> String {
         clusters if clusters.is_empty() => String::new(),
         clusters => format!(" {clusters}"),
     };
-    let model = if start.model { " a MODEL:" } else { "" };
-    let mut text = format!("defib {} watches{model}{watched} in mode {}", start.version, start.mode);
-    if let Some(armed) = &start.allowed_playbooks {
-        let said = |playbook: &String| match start.unproven.contains(playbook) {
+    let simulated = if start.model { " a MODEL:" } else { "" };
+    let mut text = format!("defib {} watches{simulated}{watched} in mode {}", start.version, start.mode);
+    if let Some(allowed) = &start.allowed_playbooks {
+        let label = |playbook: &String| match start.unproven.contains(playbook) {
             true => format!("{playbook} (UNPROVEN)"),
             false => playbook.clone(),
         };
-        let armed = armed.iter().map(said).collect::<Vec<_>>().join(", ");
-        text.push_str(&format!("; allowed: {}", if armed.is_empty() { "nothing" } else { &armed }));
+        let allowed = allowed.iter().map(label).collect::<Vec<_>>().join(", ");
+        text.push_str(&format!("; allowed: {}", if allowed.is_empty() { "nothing" } else { &allowed }));
     }
-    for (value, said) in [(&start.journal, "journal in"), (&start.listen, "listens on")] {
+    for (value, label) in [(&start.journal, "journal in"), (&start.listen, "listens on")] {
         if let Some(value) = value {
-            text.push_str(&format!("; {said} {value}"));
+            text.push_str(&format!("; {label} {value}"));
         }
     }
-    for (ids, said) in [
+    for (ids, label) in [
         (&start.interrupted, "steps that were under way when the last process ended (they count as used)"),
         (
             &start.unfinished_runs,
@@ -108,7 +112,7 @@ fn start(start: &StartBody) -> String {
         ),
     ] {
         if !ids.is_empty() {
-            text.push_str(&format!("; {said}: {}", ids.join(", ")));
+            text.push_str(&format!("; {label}: {}", ids.join(", ")));
         }
     }
     if let Some(rows) = &start.damaged {
@@ -117,7 +121,7 @@ fn start(start: &StartBody) -> String {
     text
 }
 
-/// The line has only the number of checks: the record has each check with its figures.
+/// Shows only the number of checks: the record has each check with its values.
 fn decision(decision: &DecisionBody) -> String {
     let DecisionBody { run, incident, playbook, node, operator: by, unproven, passed_checks: passed } = decision;
     let incident = incident.as_ref().map_or(String::new(), |incident| format!(" for {incident}"));
@@ -128,40 +132,40 @@ fn decision(decision: &DecisionBody) -> String {
 
 /// Who gave which command.
 fn command(command: &CommandBody) -> String {
-    let said = |text: &Option<String>| text.clone().unwrap_or_default();
-    let (by, on) = (&command.operator, format!("{} on {}", said(&command.playbook), said(&command.node)));
+    let or_empty = |text: &Option<String>| text.clone().unwrap_or_default();
+    let (by, target) = (&command.operator, format!("{} on {}", or_empty(&command.playbook), or_empty(&command.node)));
     match &command.command {
         CommandKind::Pause => {
             let until = command.until_ms.map_or_else(String::new, wall_clock::format_date_time);
-            format!("{by} paused until {until}: {}", said(&command.reason))
+            format!("{by} paused until {until}: {}", or_empty(&command.reason))
         }
         CommandKind::Resume => format!("{by} resumed"),
-        CommandKind::Ack => format!("{by} acknowledged {on}"),
+        CommandKind::Ack => format!("{by} acknowledged {target}"),
         CommandKind::Recover => {
-            let past = match (command.skip_wait.unwrap_or(false), command.ignore_limits.unwrap_or(false)) {
+            let overrides = match (command.skip_wait.unwrap_or(false), command.ignore_limits.unwrap_or(false)) {
                 (true, true) => ", without waiting and past the limits",
                 (true, false) => ", without waiting",
                 (false, true) => ", past the limits",
                 (false, false) => "",
             };
-            format!("{by} asked for {} {on}{past}", said(&command.run))
+            format!("{by} asked for {} {target}{overrides}", or_empty(&command.run))
         }
-        CommandKind::Other(word) => format!("{by}: {word}"),
+        CommandKind::Other(name) => format!("{by}: {name}"),
     }
 }
 
 /// The state of a cluster on one line, for the daemon's log.
 #[must_use]
-pub fn state(headline: &Headline) -> String {
+pub fn state_line(headline: &ClusterHeadline) -> String {
     let mut text = format!("{}: {}", headline.state.title().to_uppercase(), headline.sentence);
     text.extend(headline.affected.iter().map(|affected| format!(" Affected: {affected}")));
-    text.extend(headline.whom_to_ask().map(|(label, said)| format!(" {label}: {said}")));
+    text.extend(headline.contacts().map(|(label, value)| format!(" {label}: {value}")));
     text
 }
 
 /// `apiserver-down cp1`, or `vip-lost` for a finding about the cluster.
 #[must_use]
-pub fn named(finding: &str, scope: &str) -> String {
+pub fn finding_label(finding: &str, scope: &str) -> String {
     if scope == "cluster" { finding.to_owned() } else { format!("{finding} {scope}") }
 }
 
@@ -171,20 +175,20 @@ mod tests {
 
     use super::*;
 
-    fn told(kind: &str, body: &Value) -> String {
-        of(&RecordBody::from_columns(kind, body)).unwrap().text
+    fn render(kind: &str, body: &Value) -> String {
+        from_body(&RecordBody::from_columns(kind, body)).unwrap().text
     }
 
     #[test]
-    fn a_start_says_what_it_watches_and_what_it_may_do() {
+    fn start_lists_clusters_and_allowed_playbooks() {
         let body = json!({
             "version": "0.1.0", "mode": "act", "clusters": ["prod (3 nodes, no vip)"], "armed": ["restart-kubelet"],
             "journal": "journal", "listen": "127.0.0.1:9870",
         });
-        let said = "defib 0.1.0 watches prod (3 nodes, no vip) in mode act; allowed: restart-kubelet; journal in journal; \
+        let expected = "defib 0.1.0 watches prod (3 nodes, no vip) in mode act; allowed: restart-kubelet; journal in journal; \
                     listens on 127.0.0.1:9870";
-        let start = |body: &Value| told("start", body);
-        assert_eq!(start(&body), said);
+        let start = |body: &Value| render("start", body);
+        assert_eq!(start(&body), expected);
         assert_eq!(start(&json!({"version": "0.1.0", "mode": "observe"})), "defib 0.1.0 watches in mode observe");
         assert!(start(&json!({"mode": "act", "armed": []})).ends_with("allowed: nothing"));
         let unproven = json!({"mode": "act", "armed": ["a", "b"], "unproven": ["b", "c"]});
@@ -195,11 +199,11 @@ mod tests {
     }
 
     #[test]
-    fn a_reload_says_what_has_changed_or_what_is_wrong() {
+    fn reload_lists_changes_or_errors() {
         let body = json!({"by": "SIGHUP", "file": "defib.yaml", "changes": ["mode: observe → act", "canaries: not set → [a]"]});
-        assert_eq!(told("reload", &body), "SIGHUP loaded defib.yaml: mode: observe → act; canaries: not set → [a]");
+        assert_eq!(render("reload", &body), "SIGHUP loaded defib.yaml: mode: observe → act; canaries: not set → [a]");
         let body = json!({"by": "root", "file": "f", "changes": ["f:1:7: mode \"atc\""], "refused": true});
-        assert_eq!(told("reload", &body), "root could not load f, so nothing has changed: f:1:7: mode \"atc\"");
+        assert_eq!(render("reload", &body), "root could not load f, so nothing has changed: f:1:7: mode \"atc\"");
     }
 
     #[test]
@@ -208,31 +212,31 @@ mod tests {
             "run": "R-1", "playbook": "restart-kubelet", "node": "cp2", "incident": "I-4",
             "passed": [{"check": "fresh", "text": "x"}, {"check": "budget", "text": "y"}],
         });
-        assert_eq!(told("decision", &body), "R-1 restart-kubelet on cp2 for I-4: all 2 checks passed");
+        assert_eq!(render("decision", &body), "R-1 restart-kubelet on cp2 for I-4: all 2 checks passed");
     }
 
     #[test]
-    fn what_people_ask_for_is_told_with_who_they_are() {
-        let said = |body: Value| told("command", &body);
+    fn commands_name_their_operator() {
+        let render_command = |body: Value| render("command", &body);
         let pause = json!({"command": "pause", "by": "root@ops1", "reason": "host work", "until_ms": 0});
-        assert_eq!(said(pause), "root@ops1 paused until 1970-01-01T00:00:00Z: host work");
-        assert_eq!(said(json!({"command": "resume", "by": "root"})), "root resumed");
+        assert_eq!(render_command(pause), "root@ops1 paused until 1970-01-01T00:00:00Z: host work");
+        assert_eq!(render_command(json!({"command": "resume", "by": "root"})), "root resumed");
         let ack = json!({"command": "ack", "by": "root", "playbook": "restart-kubelet", "node": "cp2"});
-        assert_eq!(said(ack), "root acknowledged restart-kubelet on cp2");
+        assert_eq!(render_command(ack), "root acknowledged restart-kubelet on cp2");
         let recover = json!({
             "command": "recover", "by": "root", "run": "R-2", "playbook": "restart-kubelet", "node": "cp2",
             "waive_for": false, "pass_limits": true,
         });
-        assert_eq!(said(recover), "root asked for R-2 restart-kubelet on cp2, past the limits");
-        assert_eq!(said(json!({"command": "adopt", "by": "root"})), "root: adopt");
+        assert_eq!(render_command(recover), "root asked for R-2 restart-kubelet on cp2, past the limits");
+        assert_eq!(render_command(json!({"command": "adopt", "by": "root"})), "root: adopt");
         let announced = json!({"run": "R-3", "playbook": "reboot", "node": "cp1", "text": "starts in 1m"});
-        let line = of(&RecordBody::from_columns("announced", &announced)).unwrap().to_string();
+        let line = from_body(&RecordBody::from_columns("announced", &announced)).unwrap().to_string();
         assert_eq!(line, "announced R-3 reboot on cp1: starts in 1m");
     }
 
     #[test]
-    fn what_a_later_program_wrote_is_shown() {
-        let line = |body: Value| of(&RecordBody::from_columns("notified", &body)).unwrap().to_string();
+    fn renders_records_from_newer_versions() {
+        let line = |body: Value| from_body(&RecordBody::from_columns("notified", &body)).unwrap().to_string();
         assert_eq!(line(json!({"to": "ops", "text": "ops was told of I-7"})), "notified  ops was told of I-7");
         assert_eq!(line(json!({"to": "ops"})), r#"notified  {"to":"ops"}"#);
     }

@@ -1,234 +1,235 @@
-//! A page on a terminal: a limited number of lines of 80 columns. No word is cut.
+//! Terminal page layout: a limited number of 80-column lines. Words are never truncated.
 //!
-//! A long line is wrapped. If there are too many lines, the last list loses its last entries, then the list before it,
-//! and the page says how many entries are missing. Then parts that have shorter forms take them. All other lines are
-//! always shown. Left out: the content of the page.
+//! Long lines are wrapped. If there are too many lines, entries are dropped from the end of the last list, then from
+//! the list before it, and the page says how many are omitted. Next, parts switch to their shorter forms. All other
+//! lines are always shown.
 
-/// The greatest number of characters in a line.
+/// Maximum number of characters in a line.
 pub const COLUMNS: usize = 80;
-/// The greatest number of bytes of a command in a text.
-const COMMAND_MAX: usize = 400;
+/// Maximum length in bytes of a command inside a text.
+const MAX_COMMAND_BYTES: usize = 400;
 
-/// A page that is being built.
 #[derive(Debug)]
-pub(crate) struct Page {
-    /// The greatest number of lines. Once all lists are empty, the page may be longer.
-    lines: usize,
-    parts: Vec<Part>,
+pub(crate) struct TerminalPage {
+    /// The line limit. The page may exceed it once all lists are empty.
+    max_lines: usize,
+    parts: Vec<PagePart>,
 }
 
 #[derive(Debug)]
-enum Part {
+enum PagePart {
     Line(Vec<String>),
-    List(List),
+    List(PageList),
     /// The forms of a part that may get shorter; the one that is shown is last.
-    Shrinking(Vec<Vec<String>>),
-    /// The same for a part that gives way last. Its shortest form stays.
-    Yielding(Vec<Vec<String>>),
-    /// The line that says what is missing, and which command shows it.
-    Missing(String),
+    Shrinkable(Vec<Vec<String>>),
+    /// Like `Shrinkable`, but shortened after it. The shortest form always stays.
+    ShrinkLast(Vec<Vec<String>>),
+    /// The line that lists what was omitted, and the command that shows it.
+    OmissionNote(String),
 }
 
 /// A heading with entries. A list without entries is not shown.
 #[derive(Debug)]
-pub(crate) struct List {
+pub(crate) struct PageList {
     heading: &'static str,
     /// The plural name of the entries, for the line that says how many are missing.
     noun: &'static str,
     entries: Vec<Vec<String>>,
-    missing: usize,
+    omitted: usize,
     /// It loses entries only after everything else has been shortened.
-    is_cut_last: bool,
+    truncate_last: bool,
 }
 
-impl Page {
-    /// An empty page of at most so many `lines`.
-    pub(crate) fn new(lines: usize) -> Page {
-        Page { lines, parts: Vec::new() }
+impl TerminalPage {
+    pub(crate) fn new(max_lines: usize) -> TerminalPage {
+        TerminalPage { max_lines, parts: Vec::new() }
     }
 
     /// Adds a line that is always shown. A long line is wrapped.
-    pub(crate) fn line(&mut self, text: &str) {
-        self.hanging(text, 4);
+    pub(crate) fn push_line(&mut self, text: &str) {
+        self.push_indented(text, 4);
     }
 
-    /// The same, with continuation lines that start after `indent` blanks.
-    pub(crate) fn hanging(&mut self, text: &str, indent: usize) {
-        self.parts.push(Part::Line(wrap(text, indent, COLUMNS)));
+    /// Like [`TerminalPage::push_line`], with continuation lines indented by `indent` spaces.
+    pub(crate) fn push_indented(&mut self, text: &str, indent: usize) {
+        self.parts.push(PagePart::Line(wrap(text, indent, COLUMNS)));
     }
 
     /// Adds a line that is never wrapped, because people copy it.
-    pub(crate) fn whole(&mut self, text: &str) {
-        self.parts.push(Part::Line(vec![tame(text)]));
+    pub(crate) fn push_unwrapped(&mut self, text: &str) {
+        self.parts.push(PagePart::Line(vec![blank_control_chars(text)]));
     }
 
     /// Adds the first line of a text, which is left out if nothing else can go. A page without a limit shows all of it.
-    pub(crate) fn clipped(&mut self, text: &str, indent: usize) {
+    pub(crate) fn push_first_line(&mut self, text: &str, indent: usize) {
         let mut lines = wrap(text, indent, COLUMNS);
-        if lines.len() > 1 && self.lines != usize::MAX {
+        if lines.len() > 1 && self.max_lines != usize::MAX {
             lines = wrap(text, indent, COLUMNS - 2).into_iter().take(1).map(|line| line + " …").collect();
         }
-        self.parts.push(Part::Yielding(vec![Vec::new(), lines]));
+        self.parts.push(PagePart::ShrinkLast(vec![Vec::new(), lines]));
     }
 
-    /// Adds a text that loses its last lines, down to so many, if nothing else can go.
-    pub(crate) fn yielding(&mut self, text: &str, indent: usize, least: usize) {
+    /// Adds a text that is cut down to as few as `min_lines` lines if nothing else can be removed.
+    pub(crate) fn push_truncatable(&mut self, text: &str, indent: usize, min_lines: usize) {
         let narrow = wrap(text, indent, COLUMNS - 2);
-        let cut = |count: usize| {
+        let truncate = |count: usize| {
             let mut lines = narrow[..count].to_vec();
             lines.last_mut().into_iter().for_each(|last| last.push_str(" …"));
             lines
         };
-        let whole = wrap(text, indent, COLUMNS);
-        self.parts.push(Part::Yielding((least..whole.len().min(narrow.len())).map(cut).chain([whole]).collect()));
+        let full = wrap(text, indent, COLUMNS);
+        self.parts.push(PagePart::ShrinkLast(
+            (min_lines..full.len().min(narrow.len())).map(truncate).chain([full]).collect(),
+        ));
     }
 
     /// Adds a text that is replaced by its `short` form if nothing else can go.
-    pub(crate) fn with_short_form(&mut self, text: &str, short: &str, indent: usize) {
-        self.parts.push(Part::Yielding([short, text].map(|form| wrap(form, indent, COLUMNS)).into()));
+    pub(crate) fn push_with_short_form(&mut self, text: &str, short: &str, indent: usize) {
+        self.parts.push(PagePart::ShrinkLast([short, text].map(|form| wrap(form, indent, COLUMNS)).into()));
     }
 
     /// Adds a table with several forms, the longest first. After the shortest it is left out.
-    pub(crate) fn shrinking(&mut self, mut forms: Vec<Vec<String>>) {
+    pub(crate) fn push_table(&mut self, mut forms: Vec<Vec<String>>) {
         forms.reverse();
-        self.parts.push(Part::Shrinking(forms));
+        self.parts.push(PagePart::Shrinkable(forms));
     }
 
     /// Adds a command. A long command continues with a backslash, so that a shell runs it as printed.
-    pub(crate) fn command(&mut self, text: &str) {
+    pub(crate) fn push_command(&mut self, text: &str) {
         // A line break between quotation marks would change the command.
         if text.contains('\'') {
-            return self.whole(text);
+            return self.push_unwrapped(text);
         }
         let mut lines = wrap(text, 8, COLUMNS - 2);
         let last = lines.len() - 1;
         lines[..last].iter_mut().for_each(|line| line.push_str(" \\"));
-        self.parts.push(Part::Line(lines));
+        self.parts.push(PagePart::Line(lines));
     }
 
     /// Adds a list. The lists that are added first keep their entries longest.
-    pub(crate) fn list(&mut self, list: List) {
-        self.parts.push(Part::List(list));
+    pub(crate) fn list(&mut self, list: PageList) {
+        self.parts.push(PagePart::List(list));
     }
 
-    /// A list that loses entries only after everything else has been shortened.
-    pub(crate) fn list_cut_last(&mut self, list: List) {
-        self.list(List { is_cut_last: true, ..list });
+    /// Adds a list that loses entries only after everything else has been shortened.
+    pub(crate) fn push_priority_list(&mut self, list: PageList) {
+        self.list(PageList { truncate_last: true, ..list });
     }
 
     /// Marks the place of the line that says which entries are missing. `shown_by` names the command that shows them.
-    pub(crate) fn missing(&mut self, shown_by: &str) {
-        self.parts.push(Part::Missing(shown_by.to_owned()));
+    pub(crate) fn push_omission_note(&mut self, shown_by: &str) {
+        self.parts.push(PagePart::OmissionNote(shown_by.to_owned()));
     }
 
-    /// The lines of the page.
+    /// Lays out the page, shortening it until it fits.
     pub(crate) fn into_lines(mut self) -> Vec<String> {
-        let mut is_last_list_cut = false;
+        let mut priority_list_truncated = false;
         loop {
-            let lines = self.lines_with(&self.what_is_missing());
-            if rows(&lines) <= self.lines {
+            let lines = self.render(&self.omitted_summary());
+            if terminal_rows(&lines) <= self.max_lines {
                 return lines;
             }
             if self.shorten() {
                 continue;
             }
-            // The line about what is missing goes, too, if that saves the last list or if nothing else is left.
-            let bare = self.lines_with("");
-            if !is_last_list_cut && rows(&bare) <= self.lines || !self.remove_entry(true) {
+            // Drop the omission note too, if that saves the last list or nothing else is left.
+            let bare = self.render("");
+            if !priority_list_truncated && terminal_rows(&bare) <= self.max_lines || !self.remove_entry(true) {
                 return bare;
             }
-            is_last_list_cut = true;
+            priority_list_truncated = true;
         }
     }
 
-    fn lines_with(&self, missing: &str) -> Vec<String> {
-        self.parts.iter().flat_map(|part| part.lines(missing)).collect()
+    fn render(&self, omitted: &str) -> Vec<String> {
+        self.parts.iter().flat_map(|part| part.render(omitted)).collect()
     }
 
-    /// Removes the last entry of the lists of this kind; false: they are empty.
-    fn remove_entry(&mut self, is_cut_last: bool) -> bool {
+    /// Removes the last entry from the lists of this kind. Returns `false` if they are all empty.
+    fn remove_entry(&mut self, truncate_last: bool) -> bool {
         self.parts.iter_mut().rev().any(|part| match part {
-            Part::List(list) if list.is_cut_last == is_cut_last => {
-                list.entries.pop().map(|_| list.missing += 1).is_some()
+            PagePart::List(list) if list.truncate_last == truncate_last => {
+                list.entries.pop().map(|_| list.omitted += 1).is_some()
             }
             _ => false,
         })
     }
 
-    /// Takes something away; false: only the lists that are cut last could still be shortened.
+    /// Shortens the page by one step. Returns `false` if only the `truncate_last` lists could still be shortened.
     fn shorten(&mut self) -> bool {
-        let shrinks = |part: &mut Part| if let Part::Shrinking(forms) = part { forms.pop().is_some() } else { false };
-        let yields = |part: &mut Part| match part {
-            Part::Yielding(forms) => forms.len() > 1 && forms.pop().is_some(),
+        let shrink =
+            |part: &mut PagePart| if let PagePart::Shrinkable(forms) = part { forms.pop().is_some() } else { false };
+        let shrink_last = |part: &mut PagePart| match part {
+            PagePart::ShrinkLast(forms) => forms.len() > 1 && forms.pop().is_some(),
             _ => false,
         };
-        self.remove_entry(false) || self.parts.iter_mut().any(shrinks) || self.parts.iter_mut().any(yields)
+        self.remove_entry(false) || self.parts.iter_mut().any(shrink) || self.parts.iter_mut().any(shrink_last)
     }
 
     /// `2 risks, 5 playbooks`; empty if everything is shown.
-    fn what_is_missing(&self) -> String {
-        let missing = self.parts.iter().filter_map(|part| match part {
-            Part::List(List { missing: 1, noun, .. }) => {
+    fn omitted_summary(&self) -> String {
+        let omitted = self.parts.iter().filter_map(|part| match part {
+            PagePart::List(PageList { omitted: 1, noun, .. }) => {
                 let (first, rest) = noun.split_at(noun.find(' ').unwrap_or(noun.len()));
                 Some(format!("1 {}{rest}", first.trim_end_matches('s')))
             }
-            Part::List(List { missing, noun, .. }) if *missing > 0 => Some(format!("{missing} {noun}")),
-            Part::Shrinking(forms) if forms.is_empty() => Some("the table".to_owned()),
+            PagePart::List(PageList { omitted, noun, .. }) if *omitted > 0 => Some(format!("{omitted} {noun}")),
+            PagePart::Shrinkable(forms) if forms.is_empty() => Some("the table".to_owned()),
             _ => None,
         });
-        missing.collect::<Vec<_>>().join(", ")
+        omitted.collect::<Vec<_>>().join(", ")
     }
 }
 
-impl Part {
-    fn lines(&self, missing: &str) -> Vec<String> {
+impl PagePart {
+    fn render(&self, omitted: &str) -> Vec<String> {
         match self {
-            Part::Line(lines) => lines.clone(),
-            Part::Shrinking(forms) | Part::Yielding(forms) => forms.last().cloned().unwrap_or_default(),
-            Part::List(list) if list.entries.is_empty() => Vec::new(),
-            Part::List(list) => {
+            PagePart::Line(lines) => lines.clone(),
+            PagePart::Shrinkable(forms) | PagePart::ShrinkLast(forms) => forms.last().cloned().unwrap_or_default(),
+            PagePart::List(list) if list.entries.is_empty() => Vec::new(),
+            PagePart::List(list) => {
                 let heading =
                     if list.heading.is_empty() { vec![] } else { vec![String::new(), list.heading.to_owned()] };
                 heading.into_iter().chain(list.entries.iter().flatten().cloned()).collect()
             }
-            Part::Missing(_) if missing.is_empty() => Vec::new(),
-            Part::Missing(shown_by) => wrap(&format!("  … not shown: {missing}{shown_by}"), 4, COLUMNS),
+            PagePart::OmissionNote(_) if omitted.is_empty() => Vec::new(),
+            PagePart::OmissionNote(shown_by) => wrap(&format!("  … not shown: {omitted}{shown_by}"), 4, COLUMNS),
         }
     }
 }
 
-impl List {
+impl PageList {
     /// A list without entries. Without a heading it continues the part above it.
-    pub(crate) fn new(heading: &'static str, noun: &'static str) -> List {
-        List { heading, noun, entries: Vec::new(), missing: 0, is_cut_last: false }
+    pub(crate) fn new(heading: &'static str, noun: &'static str) -> PageList {
+        PageList { heading, noun, entries: Vec::new(), omitted: 0, truncate_last: false }
     }
 
     /// Adds an entry. A long entry is wrapped.
-    pub(crate) fn entry(&mut self, text: &str) {
-        self.hanging(text, 6);
+    pub(crate) fn push(&mut self, text: &str) {
+        self.push_indented(text, 6);
     }
 
-    /// The same, with continuation lines that start after `indent` blanks.
-    pub(crate) fn hanging(&mut self, text: &str, indent: usize) {
+    /// Like [`PageList::push`], with continuation lines indented by `indent` spaces.
+    pub(crate) fn push_indented(&mut self, text: &str, indent: usize) {
         self.entries.push(wrap(text, indent, COLUMNS));
     }
 }
 
-/// How many rows of a terminal these lines take. The terminal itself continues a line that is too long.
-pub fn rows(lines: &[String]) -> usize {
+/// Returns how many terminal rows these lines take, given that the terminal wraps long lines.
+pub fn terminal_rows(lines: &[String]) -> usize {
     lines.iter().map(|line| line.chars().count().div_ceil(COLUMNS).max(1)).sum()
 }
 
-/// Control characters become blanks, because they could move a terminal's cursor.
-fn tame(text: &str) -> String {
+/// Replaces control characters with spaces, because they could move a terminal's cursor.
+fn blank_control_chars(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
-/// Breaks a line of more than `columns` characters before the word that does not fit. A word that is longer than a line
-/// is split. A command in backticks stays on one line, so that people can copy it, if need be with less indentation. A
-/// longer one is [`continued`].
+/// Wraps `text` at word boundaries to `columns` characters. A word longer than a line is split. A command in backticks
+/// stays on one line, with less indentation if necessary, so that it can be copied. A longer command is wrapped by
+/// [`wrap_command`].
 pub fn wrap(text: &str, indent: usize, columns: usize) -> Vec<String> {
-    let mut rest = tame(text).trim_end().to_owned();
+    let mut rest = blank_control_chars(text).trim_end().to_owned();
     let mut lines = Vec::new();
     while let Some((full, _)) = rest.char_indices().nth(columns) {
         let margin = rest.len() - rest.trim_start().len();
@@ -238,10 +239,10 @@ pub fn wrap(text: &str, indent: usize, columns: usize) -> Vec<String> {
         let end =
             if is_command { (full..rest.len()).find(is_break).unwrap_or(rest.len()) } else { fit.unwrap_or(full) };
         let line = rest[..end].trim_end();
-        let over = line.chars().count().saturating_sub(columns);
-        match line.strip_prefix(&" ".repeat(over)) {
+        let excess = line.chars().count().saturating_sub(columns);
+        match line.strip_prefix(&" ".repeat(excess)) {
             Some(line) => lines.push(line.to_owned()),
-            None => lines.extend(continued(line, indent, columns)),
+            None => lines.extend(wrap_command(line, indent, columns)),
         }
         if end == rest.len() {
             return lines;
@@ -252,27 +253,24 @@ pub fn wrap(text: &str, indent: usize, columns: usize) -> Vec<String> {
     lines
 }
 
-/// A command on several lines, which a shell runs as printed: each ends with a backslash. A text in quotation marks is
-/// broken only if it is longer than a line. That is a patch, in which YAML takes a line break for a blank.
-fn continued(command: &str, indent: usize, columns: usize) -> Vec<String> {
+/// Wraps a command with trailing backslashes, so that a shell runs it as printed. A quoted argument is broken only if
+/// it is longer than a line. Such an argument is a patch, in which YAML folds a line break into a space.
+fn wrap_command(command: &str, indent: usize, columns: usize) -> Vec<String> {
     let (width, margin) = (|text: &str| text.chars().count(), " ".repeat(indent + 2));
     let room = columns.saturating_sub(margin.len() + 2).max(1);
     let mut quote = None;
-    let is_blank = |letter: char| {
-        quote = if matches!(letter, '\'' | '"') && quote.is_none_or(|open| open == letter) {
-            quote.xor(Some(letter))
-        } else {
-            quote
-        };
-        letter == ' ' && quote.is_none()
+    let is_separator = |ch: char| {
+        quote =
+            if matches!(ch, '\'' | '"') && quote.is_none_or(|open| open == ch) { quote.xor(Some(ch)) } else { quote };
+        ch == ' ' && quote.is_none()
     };
-    let begins = command.len() - command.trim_start().len();
-    let (mut lines, mut line) = (Vec::new(), command[..begins].to_owned());
-    for argument in command[begins..].split(is_blank) {
+    let start = command.len() - command.trim_start().len();
+    let (mut lines, mut line) = (Vec::new(), command[..start].to_owned());
+    for argument in command[start..].split(is_separator) {
         let words: Vec<&str> = if width(argument) > room { argument.split(' ').collect() } else { vec![argument] };
-        for (place, word) in words.into_iter().enumerate() {
+        for (index, word) in words.into_iter().enumerate() {
             if !line.trim().is_empty() && width(&line) + width(word) + 3 > columns {
-                lines.push(std::mem::replace(&mut line, margin.clone()) + if place == 0 { " \\" } else { "" });
+                lines.push(std::mem::replace(&mut line, margin.clone()) + if index == 0 { " \\" } else { "" });
             }
             line.extend([if line.trim().is_empty() { "" } else { " " }, word]);
         }
@@ -283,11 +281,11 @@ fn continued(command: &str, indent: usize, columns: usize) -> Vec<String> {
     lines.into_iter().flat_map(split).collect()
 }
 
-/// Whether `at` lies in a command in backticks. Text from outside may have backticks, too, so their reach is limited.
+/// Whether `at` is inside a command in backticks. External text may contain backticks too, so the span is limited.
 fn in_command(text: &str, at: usize) -> bool {
     let (before, after) = text.split_at(at);
-    let begins = before.rfind('`').filter(|_| before.matches('`').count() % 2 == 1);
-    begins.zip(after.find('`')).is_some_and(|(begins, ends)| at - begins + ends < COMMAND_MAX)
+    let start = before.rfind('`').filter(|_| before.matches('`').count() % 2 == 1);
+    start.zip(after.find('`')).is_some_and(|(start, end)| at - start + end < MAX_COMMAND_BYTES)
 }
 
 #[cfg(test)]
@@ -309,14 +307,14 @@ mod tests {
     }
 
     #[test]
-    fn a_shell_takes_a_continued_command_as_it_was_meant() {
+    fn wrapped_command_keeps_its_shell_arguments() {
         let patch = format!("{{{}z: 1}}", "key: value, ".repeat(9));
         let command = format!("printf '%s|' {} ' 192.0.2.100/' '{patch}'", ["word"; 12].join(" "));
         let lines = wrap(&format!("  Run `{command}`."), 4, 60);
         assert!(lines.len() > 3 && lines.iter().all(|line| line.len() <= 60), "{lines:#?}");
         let text = lines.join("\n");
-        let ran = std::process::Command::new("sh").args(["-c", text.split('`').nth(1).unwrap()]).output().unwrap();
-        let arguments = String::from_utf8(ran.stdout).unwrap().replace("\n      ", " ");
+        let output = std::process::Command::new("sh").args(["-c", text.split('`').nth(1).unwrap()]).output().unwrap();
+        let arguments = String::from_utf8(output.stdout).unwrap().replace("\n      ", " ");
         assert_eq!(arguments, format!("{} 192.0.2.100/|{patch}|", "word|".repeat(12)));
     }
 
@@ -331,8 +329,8 @@ mod tests {
 
     #[test]
     fn a_long_command_runs_as_it_is_printed() {
-        let mut page = Page::new(30);
-        page.command(&format!("NEXT  defib --config /{} recover --dry-run", "a".repeat(50)));
+        let mut page = TerminalPage::new(30);
+        page.push_command(&format!("NEXT  defib --config /{} recover --dry-run", "a".repeat(50)));
         let lines = page.into_lines();
         assert!(
             lines.len() == 2 && lines[0].ends_with("a \\") && lines[1] == "        recover --dry-run",
@@ -341,17 +339,17 @@ mod tests {
     }
 
     #[test]
-    fn the_last_list_gives_way_first_and_no_heading_stands_alone() {
+    fn last_list_is_truncated_first_and_empty_lists_are_hidden() {
         let page = |lines| {
-            let mut page = Page::new(lines);
-            page.line("first");
+            let mut page = TerminalPage::new(lines);
+            page.push_line("first");
             for (heading, entries) in [("causes", 10), ("risks", 3), ("empty", 0)] {
-                let mut list = List::new(heading, heading);
-                (0..entries).for_each(|number| list.entry(&format!("  {heading} {number}")));
+                let mut list = PageList::new(heading, heading);
+                (0..entries).for_each(|number| list.push(&format!("  {heading} {number}")));
                 page.list(list);
             }
-            page.missing("; --all");
-            page.line("last");
+            page.push_omission_note("; --all");
+            page.push_line("last");
             page.into_lines()
         };
         assert_eq!(page(30).len(), 19);

@@ -1,91 +1,97 @@
-//! What pages read from the journal about the longer past: the days with their uptime, and the reports of incidents.
-//! Left out: drawing (`page::days`, `page::incident`).
+//! Reads long-term history from the journal for the dashboard: daily uptime and incident reports. Rendering is in
+//! `page::uptime` and `page::incident`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use defib_journal::{DailyUptime, JournalError, JournalReader};
 
-use crate::api::{Postmortem, Watched};
-use crate::hub::Settled;
-use crate::report::incidents::{self, Known};
-use crate::report::postmortem::{self, Source};
+use crate::api::{IncidentReport, WatchedCluster};
+use crate::hub::HubSettings;
+use crate::report::incidents::{self, IncidentEntry};
+use crate::report::postmortem::{self, PostmortemInput};
 
-/// How many days a page shows, with today.
-pub(super) const DAYS: i64 = 30;
+/// Number of days that a page shows, including today.
+pub(super) const DAYS_SHOWN: i64 = 30;
 pub(super) const DAY_MS: i64 = 86_400_000;
 
 /// The days of a cluster that a page shows at this time, the oldest first. A day that defib did not watch is missing.
-pub(super) fn days(reader: &JournalReader, cluster: &str, now_ms: i64) -> Result<Vec<DailyUptime>, JournalError> {
+pub(super) fn read_days(reader: &JournalReader, cluster: &str, now_ms: i64) -> Result<Vec<DailyUptime>, JournalError> {
     let today = now_ms.div_euclid(DAY_MS);
-    let mut days = reader.days(cluster, today - DAYS + 1)?;
+    let mut days = reader.days(cluster, today - DAYS_SHOWN + 1)?;
     // A clock that was set back has left days in the future.
-    days.retain(|one| one.day <= today);
+    days.retain(|entry| entry.day <= today);
     Ok(days)
 }
 
 /// The incidents of a cluster, the newest first.
-pub(super) fn incidents(reader: &JournalReader, watched: &Watched) -> Result<Vec<Known>, JournalError> {
-    Ok(incidents::all(reader, Some(&watched.name), |_| Some(watched.nodes.len()))?.0)
+pub(super) fn read_incidents(
+    reader: &JournalReader,
+    watched: &WatchedCluster,
+) -> Result<Vec<IncidentEntry>, JournalError> {
+    Ok(incidents::list_incidents(reader, Some(&watched.name), |_| Some(watched.nodes.len()))?.0)
 }
 
-/// The report that `defib report` writes at this time.
-pub(super) fn report(
+/// Builds the report that `defib report` would write at `now_ms`.
+pub(super) fn build_report(
     reader: &JournalReader,
-    (watched, settled): (&Watched, &Settled),
-    one: &Known,
+    (watched, config): (&WatchedCluster, &HubSettings),
+    incident: &IncidentEntry,
     now_ms: i64,
-) -> Result<Option<Postmortem>, JournalError> {
-    let around = incidents::around(reader, one)?;
-    Ok(postmortem::made(Source {
-        about: watched.about(settled.mode),
-        incident: &one.id,
-        rows: &around.rows,
-        damaged: &around.damaged.newest,
-        until_ms: around.rows.last().map_or(now_ms, |row| row.at_ms.max(now_ms)),
-        watched: true,
-        model: settled.model,
-        canaries: settled.canaries,
-        harmless: &settled.harmless,
+) -> Result<Option<IncidentReport>, JournalError> {
+    let records = incidents::read_incident_records(reader, incident)?;
+    Ok(postmortem::build_postmortem(PostmortemInput {
+        context: watched.text_context(config.mode),
+        incident: &incident.id,
+        rows: &records.rows,
+        damaged: &records.damaged.newest,
+        until_ms: records.rows.last().map_or(now_ms, |row| row.at_ms.max(now_ms)),
+        daemon_running: true,
+        simulated: config.simulated,
+        has_network_checks: config.has_network_checks,
+        harmless_playbooks: &config.read_only_playbooks,
     }))
 }
 
 /// A report, if the journal has enough for one.
-pub(super) type Report = Option<Arc<Postmortem>>;
+pub(super) type SharedPostmortem = Option<Arc<IncidentReport>>;
 
-/// The report of each cluster's last outage. An open page needs it again and again, and it costs many rows.
+/// Caches the report of each cluster's last outage. An open page requests it repeatedly, and building it reads many
+/// records.
 #[derive(Debug, Default)]
-pub(super) struct LastOutages(Mutex<BTreeMap<String, Kept>>);
+pub(super) struct LastOutageCache(Mutex<BTreeMap<String, CachedReport>>);
 
 #[derive(Clone, Debug)]
-struct Kept {
+struct CachedReport {
     /// The number of the cluster's newest incident row when the report was made.
     seq: Option<i64>,
-    report: Report,
+    report: SharedPostmortem,
 }
 
-impl LastOutages {
+impl LastOutageCache {
     /// The report of the newest incident with an outage; none if the journal has none.
-    pub(super) fn of(
+    pub(super) fn get(
         &self,
         reader: &JournalReader,
-        (watched, settled): (&Watched, &Settled),
+        (watched, config): (&WatchedCluster, &HubSettings),
         now_ms: i64,
-    ) -> Result<Report, JournalError> {
-        let kept = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    ) -> Result<SharedPostmortem, JournalError> {
+        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let seq = reader.recent_records(1, Some(&watched.name), &["incident"])?.rows.first().map(|row| row.seq);
-        let known = kept().get(&watched.name).filter(|known| known.seq == seq).cloned();
+        let cached = lock().get(&watched.name).filter(|cached| cached.seq == seq).cloned();
         // The report of an incident that is not closed changes with other rows, too.
-        if let Some(known) = known.filter(|known| known.report.as_ref().is_none_or(|one| one.ended_ms.is_some())) {
-            return Ok(known.report);
+        if let Some(cached) =
+            cached.filter(|cached| cached.report.as_ref().is_none_or(|postmortem| postmortem.ended_ms.is_some()))
+        {
+            return Ok(cached.report);
         }
-        let report = match incidents(reader, watched)?.iter().find(|one| one.outage) {
-            Some(one) => report(reader, (watched, settled), one, now_ms)?.map(Arc::new),
+        let report = match read_incidents(reader, watched)?.iter().find(|incident| incident.outage) {
+            Some(incident) => build_report(reader, (watched, config), incident, now_ms)?.map(Arc::new),
             None => None,
         };
-        let mut kept = kept();
-        kept.retain(|name, _| settled.watched.iter().any(|one| one.name == *name));
-        kept.insert(watched.name.clone(), Kept { seq, report: report.clone() });
+        let mut cache = lock();
+        cache.retain(|name, _| config.clusters.iter().any(|cluster| cluster.name == *name));
+        cache.insert(watched.name.clone(), CachedReport { seq, report: report.clone() });
         Ok(report)
     }
 }

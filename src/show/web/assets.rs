@@ -1,7 +1,6 @@
-//! The files that pages use: the style sheet, the script and the icons, embedded in the program.
+//! Static assets embedded in the binary: the style sheet, the script and the icons.
 //!
-//! The name of each file contains a hash of its content, so a browser can cache it forever. Another version of the
-//! program has other names.
+//! Each file name contains a hash of the content, so that browsers can cache it forever.
 
 use std::fmt::Write;
 use std::sync::LazyLock;
@@ -10,19 +9,19 @@ use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use ring::digest::{SHA256, digest};
 
-use super::{Answer, text};
-use crate::api::Level;
+use super::{HttpResponse, text_response};
+use crate::api::HealthLevel;
 
 const SVG: &str = "image/svg+xml";
 
 /// The icon of a tab while its page is stale.
-pub(super) const STALE: &str = "stale.svg";
+pub(super) const STALE_ICON: &str = "stale.svg";
 
 /// Name, type and content.
 const FILES: [(&str, &str, &str); 8] = [
     ("page.css", "text/css; charset=utf-8", include_str!("assets/page.css")),
     ("page.js", "text/javascript; charset=utf-8", include_str!("assets/page.js")),
-    (STALE, SVG, include_str!("assets/stale.svg")),
+    (STALE_ICON, SVG, include_str!("assets/stale.svg")),
     ("well.svg", SVG, include_str!("assets/well.svg")),
     ("unknown.svg", SVG, include_str!("assets/unknown.svg")),
     ("risk.svg", SVG, include_str!("assets/risk.svg")),
@@ -30,37 +29,37 @@ const FILES: [(&str, &str, &str); 8] = [
     ("outage.svg", SVG, include_str!("assets/outage.svg")),
 ];
 
-/// The addresses of the files, in the same order: `/assets/page.0123456789abcdef.css`.
-static ADDRESSES: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let address = |(name, _, content): &(&str, _, &str)| {
-        let (name, ending) = name.split_once('.').unwrap_or((name, ""));
-        let mut address = format!("/assets/{name}.");
+/// The URLs of the files, in the same order: `/assets/page.0123456789abcdef.css`.
+static URLS: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let hashed_url = |(name, _, content): &(&str, _, &str)| {
+        let (name, extension) = name.split_once('.').unwrap_or((name, ""));
+        let mut url = format!("/assets/{name}.");
         for byte in digest(&SHA256, content.as_bytes()).as_ref().iter().take(8) {
-            let _ = write!(address, "{byte:02x}");
+            let _ = write!(url, "{byte:02x}");
         }
-        address + "." + ending
+        url + "." + extension
     };
-    FILES.iter().map(address).collect()
+    FILES.iter().map(hashed_url).collect()
 });
 
-/// The address of the file with this name; empty if there is no such file.
-pub(super) fn address(name: &str) -> &'static str {
-    let at = FILES.iter().position(|(known, ..)| *known == name);
-    at.and_then(|at| ADDRESSES.get(at)).map_or("", String::as_str)
+/// Returns the URL of the asset `name`, or an empty string if there is none.
+pub(super) fn asset_url(name: &str) -> &'static str {
+    let index = FILES.iter().position(|(known, ..)| *known == name);
+    index.and_then(|index| URLS.get(index)).map_or("", String::as_str)
 }
 
-/// The icon of a level, for a tab.
-pub(super) fn sign(level: Level) -> &'static str {
-    address(&format!("{level}.svg"))
+/// Returns the URL of a level's favicon.
+pub(super) fn level_icon(level: HealthLevel) -> &'static str {
+    asset_url(&format!("{level}.svg"))
 }
 
-/// The file at this address; none if there is no such file.
-pub(super) fn at(path: &str) -> Option<Answer> {
-    let at = ADDRESSES.iter().position(|address| address == path)?;
-    let (_, kind, content) = FILES.get(at)?;
-    let mut answer = text(StatusCode::OK, kind, *content);
-    answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, max-age=31536000, immutable"));
-    Some(answer)
+/// Returns the response for the asset at `path`, if there is one.
+pub(super) fn serve_asset(path: &str) -> Option<HttpResponse> {
+    let index = URLS.iter().position(|url| url == path)?;
+    let (_, content_type, content) = FILES.get(index)?;
+    let mut response = text_response(StatusCode::OK, content_type, *content);
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, max-age=31536000, immutable"));
+    Some(response)
 }
 
 #[cfg(test)]
@@ -68,13 +67,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_file_is_served_under_its_own_name_alone_and_kept_for_good() {
+    fn assets_are_served_only_under_hashed_name_and_immutable() {
         for (name, ..) in FILES {
-            let answer = at(address(name)).unwrap();
-            assert!(answer.headers()[CACHE_CONTROL].to_str().unwrap().ends_with("immutable"), "{name}");
-            assert!(at(&format!("/assets/{name}")).is_none(), "{name}");
+            let response = serve_asset(asset_url(name)).unwrap();
+            assert!(response.headers()[CACHE_CONTROL].to_str().unwrap().ends_with("immutable"), "{name}");
+            assert!(serve_asset(&format!("/assets/{name}")).is_none(), "{name}");
         }
-        assert!(Level::ALL.iter().all(|level| sign(*level).starts_with("/assets/")));
-        assert!(at("").is_none());
+        assert!(HealthLevel::ALL.iter().all(|level| level_icon(*level).starts_with("/assets/")));
+        assert!(serve_asset("").is_none());
     }
 }

@@ -1,9 +1,9 @@
 //! Server-sent events that keep an open page up to date.
 //!
-//! A `beat` is sent once a second, with the time at which the loop last ran. If something changed, `parts` come before
-//! it: the changed sections of the page, and how the tab looks. Only one event is buffered for a slow reader. If it has
-//! not taken that event when the next is due, it is disconnected and connects again by itself. Bounded:
-//! [`LISTENERS_MAX`] at once, each for [`LIFE`] at most.
+//! A `beat_event` event is sent every second, with the time of the main loop's last iteration. If something changed, a
+//! `parts` event precedes it, with the changed sections of the page and the tab's appearance. Only one event is
+//! buffered per client. A client that has not read it when the next is due is disconnected, and reconnects
+//! automatically. At most [`MAX_STREAMS`] streams run at once, each for at most [`MAX_STREAM_AGE`].
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,85 +16,88 @@ use hyper::body::{Body, Bytes, Frame};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
 
-use super::page::Parts;
-use super::site::{Site, View};
-use crate::hub::Hub;
+use super::page::PageUpdate;
+use super::site::{DashboardSite, PageView};
+use crate::hub::StatusHub;
 
-/// The greatest number of pages that listen at once.
-pub(super) const LISTENERS_MAX: usize = 16;
+pub(super) const MAX_STREAMS: usize = 16;
 /// Much shorter than the time after which a page calls itself stale.
-const BEAT_EVERY: Duration = Duration::from_secs(1);
-/// How long a beat waits for the new parts of the page. Later parts are sent with the next beat.
-const PARTS_WITHIN: Duration = Duration::from_millis(500);
-/// The strips move on even if nothing changes.
-const PARTS_EVERY: Duration = Duration::from_secs(10);
-/// A connection that broke without notice gives its place back after this time at the latest.
-const LIFE: Duration = Duration::from_secs(5 * 60);
+const BEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a beat waits for the page to render. A slower result is sent with the next beat.
+const RENDER_WAIT: Duration = Duration::from_millis(500);
+/// The timeline strips advance even if nothing changes.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// A silently broken connection releases its slot after this time at the latest.
+const MAX_STREAM_AGE: Duration = Duration::from_secs(5 * 60);
 
-/// A stream of events.
 #[derive(Debug)]
-pub(super) struct Beats {
-    beats: mpsc::Receiver<Bytes>,
+pub(super) struct EventStream {
+    events: mpsc::Receiver<Bytes>,
 }
 
-impl Beats {
-    /// Events for one page, until it disconnects or its time is over.
-    pub(super) fn start(site: Arc<Site>, hub: Arc<Hub>, view: View, place: OwnedSemaphorePermit) -> Beats {
-        let (sender, beats) = mpsc::channel(1);
+impl EventStream {
+    /// Starts the event stream of one page. It ends on disconnect or after [`MAX_STREAM_AGE`].
+    pub(super) fn start(
+        site: Arc<DashboardSite>,
+        hub: Arc<StatusHub>,
+        view: PageView,
+        permit: OwnedSemaphorePermit,
+    ) -> EventStream {
+        let (sender, events) = mpsc::channel(1);
         tokio::spawn(async move {
-            let mut sent = Sent::default();
-            let until = Instant::now() + LIFE;
+            let mut sent = SentSections::default();
+            let deadline = Instant::now() + MAX_STREAM_AGE;
             let mut text = "retry: 1000\n".to_owned();
             // The revision of the newest parts, and when their creation started.
             let mut newest: Option<(u64, Instant)> = None;
-            let mut making = None;
-            while Instant::now() < until {
+            let mut rendering = None;
+            while Instant::now() < deadline {
                 let revision = hub.revision(&view.cluster);
-                let due = newest.is_none_or(|(known, at)| known != revision || at.elapsed() >= PARTS_EVERY);
-                if due && making.is_none() {
+                let due = newest.is_none_or(|(known, at)| known != revision || at.elapsed() >= REFRESH_INTERVAL);
+                if due && rendering.is_none() {
                     newest = Some((revision, Instant::now()));
-                    making = Some(Box::pin(Arc::clone(&site).parts(view.clone())));
+                    rendering = Some(Box::pin(Arc::clone(&site).page_update(view.clone())));
                 }
-                if let Some(made) = &mut making
-                    && let Ok(parts) = tokio::time::timeout(PARTS_WITHIN, made).await
+                if let Some(future) = &mut rendering
+                    && let Ok(parts) = tokio::time::timeout(RENDER_WAIT, future).await
                 {
-                    making = None;
-                    text.extend(parts.map(|parts| sent.news(&parts)));
+                    rendering = None;
+                    text.extend(parts.map(|parts| sent.diff_event(&parts)));
                 }
-                text.push_str(&beat(&hub));
+                text.push_str(&beat_event(&hub));
                 // If the channel is full, the client has not taken the last event: it is too slow for live updates.
                 if sender.try_send(Bytes::from(std::mem::take(&mut text))).is_err() {
                     break;
                 }
-                tokio::time::sleep(BEAT_EVERY).await;
+                tokio::time::sleep(BEAT_INTERVAL).await;
             }
-            drop(place);
+            drop(permit);
         });
-        Beats { beats }
+        EventStream { events }
     }
 }
 
-fn beat(hub: &Hub) -> String {
-    let late = hub.late();
-    let as_of_ms = hub.clock().now().wall.before(late).0;
-    format!("event: beat\ndata: {{\"as_of_ms\":{as_of_ms},\"late_ms\":{}}}\n\n", late.as_millis())
+fn beat_event(hub: &StatusHub) -> String {
+    let lag = hub.loop_lag();
+    let as_of_ms = hub.clock().now().wall.before(lag).0;
+    format!("event: beat\ndata: {{\"as_of_ms\":{as_of_ms},\"late_ms\":{}}}\n\n", lag.as_millis())
 }
 
 /// A hash of each section as it was last sent to the page.
 #[derive(Debug, Default)]
-struct Sent(BTreeMap<&'static str, u64>);
+struct SentSections(BTreeMap<&'static str, u64>);
 
-impl Sent {
-    /// The event with everything that has changed since; empty if nothing has.
-    fn news(&mut self, parts: &Parts) -> String {
-        let face = self.changed("", &parts.face);
+impl SentSections {
+    /// Returns the event with everything that changed since the last call, or an empty string.
+    fn diff_event(&mut self, parts: &PageUpdate) -> String {
+        let chrome_changed = self.changed("", &parts.chrome);
         let sections = parts.sections.iter().filter(|(id, text)| self.changed(id, text));
         let sections: String = sections.map(|(_, text)| text.as_str()).collect();
-        if !face && sections.is_empty() {
+        if !chrome_changed && sections.is_empty() {
             return String::new();
         }
         let lines =
-            format!("{}{sections}", parts.face).lines().map(|line| format!("data: {line}\n")).collect::<String>();
+            format!("{}{sections}", parts.chrome).lines().map(|line| format!("data: {line}\n")).collect::<String>();
         format!("event: parts\n{lines}\n")
     }
 
@@ -106,7 +109,7 @@ impl Sent {
     }
 }
 
-impl Body for Beats {
+impl Body for EventStream {
     type Data = Bytes;
     type Error = std::convert::Infallible;
 
@@ -114,7 +117,7 @@ impl Body for Beats {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        self.beats.poll_recv(context).map(|beat| beat.map(|beat| Ok(Frame::data(beat))))
+        self.events.poll_recv(context).map(|event| event.map(|event| Ok(Frame::data(event))))
     }
 }
 
@@ -124,14 +127,14 @@ mod tests {
 
     #[test]
     fn only_what_changed_is_sent() {
-        let parts = |etcd: &str| Parts {
-            face: "<body class=\"well\">".to_owned(),
+        let parts = |etcd: &str| PageUpdate {
+            chrome: "<body class=\"well\">".to_owned(),
             sections: vec![("grid", format!("<p>{etcd}</p>")), ("restoration", "<pre>a\nb</pre>".to_owned())],
         };
-        let mut sent = Sent::default();
+        let mut sent = SentSections::default();
         let first = "event: parts\ndata: <body class=\"well\"><p>ok</p><pre>a\ndata: b</pre>\n\n";
-        assert_eq!(sent.news(&parts("ok")), first);
-        assert_eq!(sent.news(&parts("ok")), "");
-        assert_eq!(sent.news(&parts("down")), "event: parts\ndata: <body class=\"well\"><p>down</p>\n\n");
+        assert_eq!(sent.diff_event(&parts("ok")), first);
+        assert_eq!(sent.diff_event(&parts("ok")), "");
+        assert_eq!(sent.diff_event(&parts("down")), "event: parts\ndata: <body class=\"well\"><p>down</p>\n\n");
     }
 }

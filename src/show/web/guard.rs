@@ -1,16 +1,16 @@
-//! Which requests the listener accepts. This protects against pages of other origins, not against people with a shell
-//! on this host.
+//! Request validation against CSRF and DNS rebinding. It protects against pages of other origins, not against users
+//! with a shell on this host.
 //!
 //! - A request under an unknown host name is refused, so that a foreign name that resolves to this address (DNS
 //!   rebinding) reads nothing. Known names are `localhost`, the addresses of the loopback and of the listener, and the
 //!   names in the configuration.
 //! - Changes need a POST from one of our pages with this process's token, which only such a page contains. The browser
-//!   must send exactly one `Origin`, and it must be ours. `null`, a list, several headers or no header are refused.
-//!   `Sec-Fetch-Site` must agree if the browser sends it.
+//!   must send exactly one `ForeignOrigin`, and it must be ours. `null`, a list, several headers or no header are
+//!   refused. `Sec-Fetch-Site` must agree if the browser sends it.
 //! - A page runs only this program's own scripts and styles, cannot be framed, and is never cached. Those files may be
 //!   cached: they contain no data of a cluster.
 //!
-//! Left out: who a person is (`door`). Only the pages of a browser that may act contain the token.
+//! Authentication is in `door`. Only pages served to a logged-in browser contain the token.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -19,8 +19,8 @@ use std::net::IpAddr;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// The headers of every answer that a browser shows.
-const SHOWN: [(HeaderName, &str); 6] = [
+/// Added to every response for a browser.
+const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
     (
         header::CONTENT_SECURITY_POLICY,
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; form-action 'self'; \
@@ -34,50 +34,49 @@ const SHOWN: [(HeaderName, &str); 6] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-/// The greatest size of a form in bytes.
-pub(super) const FORM_MAX: usize = 4096;
+pub(super) const MAX_FORM_BYTES: usize = 4096;
 
 /// Why a request is refused. The text is for the person who sent it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum RequestError {
     #[error("this name is not one of the dashboard's: use the address in `listen`, or add the name to `names`")]
-    Host,
+    UnknownHost,
     #[error("this did not come from a page of the dashboard: open the page and use its buttons")]
-    Origin,
+    ForeignOrigin,
     #[error("the page is older than the daemon: go back, reload it, and try again")]
-    Token,
+    InvalidToken,
     #[error("this browser may only look: follow the link that `defib dashboard` prints, and try again")]
-    Looks,
+    NotLoggedIn,
 }
 
-/// Adds the headers. An answer may set its own `Cache-Control`.
-pub(super) fn protect(headers: &mut HeaderMap) {
-    for (name, value) in SHOWN {
+/// Adds the security headers. A response may set its own `Cache-Control`.
+pub(super) fn add_security_headers(headers: &mut HeaderMap) {
+    for (name, value) in SECURITY_HEADERS {
         if name != header::CACHE_CONTROL || !headers.contains_key(&name) {
             headers.insert(name, HeaderValue::from_static(value));
         }
     }
 }
 
-/// The rules for every request.
+/// Validates the host, origin and CSRF token of requests.
 #[derive(Debug)]
-pub struct Guard {
+pub struct RequestGuard {
     /// The accepted host names: lower-case names and addresses without ports.
     hosts: Vec<String>,
     token: String,
 }
 
-impl Guard {
-    /// For a listener at `address`, with the additional names of the configuration. None if the system gives no
-    /// randomness.
-    pub(super) fn new(address: IpAddr, names: &[String]) -> Option<Guard> {
+impl RequestGuard {
+    /// Creates the guard for a listener at `address`, with the configured extra host names. `None` if the system RNG
+    /// fails.
+    pub(super) fn new(address: IpAddr, names: &[String]) -> Option<RequestGuard> {
         let mut hosts = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "[::1]".to_owned()];
         hosts.push(match address {
             IpAddr::V4(address) => address.to_string(),
             IpAddr::V6(address) => format!("[{address}]"),
         });
         hosts.extend(names.iter().map(|name| name.to_ascii_lowercase()));
-        Some(Guard { hosts, token: random()? })
+        Some(RequestGuard { hosts, token: random_token()? })
     }
 
     /// The token for the forms of our own pages.
@@ -86,41 +85,41 @@ impl Guard {
     }
 
     /// Checks that the request uses one of our host names.
-    pub(super) fn named(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        let host = only(headers, &header::HOST).ok_or(Refusal::Host)?;
+    pub(super) fn check_host(&self, headers: &HeaderMap) -> Result<(), RequestError> {
+        let host = single_header(headers, &header::HOST).ok_or(RequestError::UnknownHost)?;
         let name = without_port(host).to_ascii_lowercase();
-        if self.hosts.contains(&name) { Ok(()) } else { Err(Refusal::Host) }
+        if self.hosts.contains(&name) { Ok(()) } else { Err(RequestError::UnknownHost) }
     }
 
     /// Checks that the request may change something: it must come from one of our pages, and carry our token.
-    pub(super) fn trusted(&self, headers: &HeaderMap, form: &Form) -> Result<(), Refusal> {
-        self.named(headers)?;
-        let host = only(headers, &header::HOST).ok_or(Refusal::Host)?;
-        let origin = only(headers, &header::ORIGIN).ok_or(Refusal::Origin)?;
+    pub(super) fn check_csrf(&self, headers: &HeaderMap, form: &FormData) -> Result<(), RequestError> {
+        self.check_host(headers)?;
+        let host = single_header(headers, &header::HOST).ok_or(RequestError::UnknownHost)?;
+        let origin = single_header(headers, &header::ORIGIN).ok_or(RequestError::ForeignOrigin)?;
         let rest = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
         let site = HeaderName::from_static("sec-fetch-site");
-        let agrees = !headers.contains_key(&site) || only(headers, &site) == Some("same-origin");
-        if !agrees || !rest.is_some_and(|rest| rest.eq_ignore_ascii_case(host)) {
-            return Err(Refusal::Origin);
+        let same_origin = !headers.contains_key(&site) || single_header(headers, &site) == Some("same-origin");
+        if !same_origin || !rest.is_some_and(|rest| rest.eq_ignore_ascii_case(host)) {
+            return Err(RequestError::ForeignOrigin);
         }
-        if same(form.get("token"), &self.token) { Ok(()) } else { Err(Refusal::Token) }
+        if constant_time_eq(form.get("token"), &self.token) { Ok(()) } else { Err(RequestError::InvalidToken) }
     }
 }
 
-/// 32 random bytes in hex; none if the system gives none.
-pub(super) fn random() -> Option<String> {
+/// Returns 32 random bytes in hex. `None` if the system RNG fails.
+pub(super) fn random_token() -> Option<String> {
     let mut bytes = [0; 32];
     SystemRandom::new().fill(&mut bytes).ok()?;
     Some(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Compares in constant time, so that the time does not show how much of a guess is right.
-pub(super) fn same(a: &str, b: &str) -> bool {
+pub(super) fn constant_time_eq(a: &str, b: &str) -> bool {
     a.len() == b.len() && a.bytes().zip(b.bytes()).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
 }
 
 /// The header's value, if the header appears exactly once and is text.
-pub(super) fn only<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+pub(super) fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let mut values = headers.get_all(name).iter();
     let value = values.next()?;
     if values.next().is_some() { None } else { value.to_str().ok() }
@@ -133,19 +132,19 @@ fn without_port(host: &str) -> &str {
     }
 }
 
-/// A form as a browser sends it.
+/// A decoded `application/x-www-form-urlencoded` form.
 #[derive(Debug, Default)]
-pub(super) struct Form(BTreeMap<String, String>);
+pub(super) struct FormData(BTreeMap<String, String>);
 
-impl Form {
+impl FormData {
     /// Reads `a=b&c=d`, from a body or after a `?`. If a name appears twice, the first value counts.
-    pub(super) fn read(text: &str) -> Form {
+    pub(super) fn parse(text: &str) -> FormData {
         let mut fields = BTreeMap::new();
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            fields.entry(plain(name)).or_insert_with(|| plain(value));
+            fields.entry(url_decode(name)).or_insert_with(|| url_decode(value));
         }
-        Form(fields)
+        FormData(fields)
     }
 
     /// The field; empty if there is none.
@@ -154,31 +153,31 @@ impl Form {
     }
 }
 
-/// Decodes the escapes of a browser. Invalid escapes stay as they are.
-pub(super) fn plain(text: &str) -> String {
+/// Decodes percent escapes and `+`. Invalid escapes are kept.
+pub(super) fn url_decode(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
-    while let Some((&first, more)) = rest.split_first() {
-        let (byte, behind) = match (first, more) {
-            (b'+', _) => (b' ', more),
-            (b'%', [high, low, behind @ ..]) => match (digit(*high), digit(*low)) {
-                (Some(high), Some(low)) => (high << 4 | low, behind),
-                _ => (first, more),
+    while let Some((&first, remaining)) = rest.split_first() {
+        let (byte, tail) = match (first, remaining) {
+            (b'+', _) => (b' ', remaining),
+            (b'%', [high, low, tail @ ..]) => match (hex_digit(*high), hex_digit(*low)) {
+                (Some(high), Some(low)) => (high << 4 | low, tail),
+                _ => (first, remaining),
             },
-            _ => (first, more),
+            _ => (first, remaining),
         };
         bytes.push(byte);
-        rest = behind;
+        rest = tail;
     }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn digit(byte: u8) -> Option<u8> {
-    char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok())
+fn hex_digit(byte: u8) -> Option<u8> {
+    char::from(byte).to_digit(16).and_then(|value| u8::try_from(value).ok())
 }
 
-/// Escapes a part of an address's path or query. Only letters, digits, `.`, `-` and `_` stay as they are.
-pub(super) fn in_address(text: &str) -> String {
+/// Percent-encodes a path segment or query value, except letters, digits, `.`, `-` and `_`.
+pub(super) fn url_encode(text: &str) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {
         match byte {
@@ -195,8 +194,8 @@ pub(super) fn in_address(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn guard() -> Guard {
-        Guard::new("127.0.0.1".parse().unwrap(), &["Ops.example".to_owned()]).unwrap()
+    fn guard() -> RequestGuard {
+        RequestGuard::new("127.0.0.1".parse().unwrap(), &["Ops.example".to_owned()]).unwrap()
     }
 
     fn headers(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
@@ -211,25 +210,28 @@ mod tests {
     fn only_our_own_names_are_served() {
         let guard = guard();
         for host in ["localhost", "LOCALHOST:9870", "127.0.0.1:1", "[::1]:9870", "[::1]", "ops.example:80"] {
-            assert_eq!(guard.named(&headers(&[("host", host)])), Ok(()), "{host}");
+            assert_eq!(guard.check_host(&headers(&[("host", host)])), Ok(()), "{host}");
         }
         for host in ["evil.example", "127.0.0.1.evil.example", "localhost.", "", "192.0.2.1:9870", "[::2]", "a:b:1"] {
-            assert_eq!(guard.named(&headers(&[("host", host)])), Err(Refusal::Host), "{host}");
+            assert_eq!(guard.check_host(&headers(&[("host", host)])), Err(RequestError::UnknownHost), "{host}");
         }
-        assert_eq!(guard.named(&headers(&[])), Err(Refusal::Host));
-        assert_eq!(guard.named(&headers(&[("host", "localhost"), ("host", "localhost")])), Err(Refusal::Host));
+        assert_eq!(guard.check_host(&headers(&[])), Err(RequestError::UnknownHost));
+        assert_eq!(
+            guard.check_host(&headers(&[("host", "localhost"), ("host", "localhost")])),
+            Err(RequestError::UnknownHost)
+        );
     }
 
     #[test]
     fn a_change_needs_our_origin_and_our_token() {
         let guard = guard();
-        let form = Form::read(&format!("token={}", guard.token()));
-        let asked = |pairs: &[(&'static str, &'static str)]| guard.trusted(&headers(pairs), &form);
+        let form = FormData::parse(&format!("token={}", guard.token()));
+        let check = |pairs: &[(&'static str, &'static str)]| guard.check_csrf(&headers(pairs), &form);
         let host = ("host", "127.0.0.1:9870");
         let ours = ("origin", "http://127.0.0.1:9870");
         let same_origin = ("sec-fetch-site", "same-origin");
-        assert_eq!(asked(&[host, ours, same_origin]), Ok(()));
-        assert_eq!(asked(&[host, ours]), Ok(()));
+        assert_eq!(check(&[host, ours, same_origin]), Ok(()));
+        assert_eq!(check(&[host, ours]), Ok(()));
         for foreign in [
             &[host][..],
             &[host, ("origin", "http://evil.example")],
@@ -248,11 +250,11 @@ mod tests {
             &[host, ours, ("sec-fetch-site", "same-site")],
             &[host, ("sec-fetch-site", "none")],
         ] {
-            assert_eq!(asked(foreign), Err(Refusal::Origin), "{foreign:?}");
+            assert_eq!(check(foreign), Err(RequestError::ForeignOrigin), "{foreign:?}");
         }
-        for wrong in ["", "token=", "token=00", &format!("token={}", random().unwrap())] {
-            let form = Form::read(wrong);
-            assert_eq!(guard.trusted(&headers(&[host, ours]), &form), Err(Refusal::Token), "{wrong}");
+        for wrong in ["", "token=", "token=00", &format!("token={}", random_token().unwrap())] {
+            let form = FormData::parse(wrong);
+            assert_eq!(guard.check_csrf(&headers(&[host, ours]), &form), Err(RequestError::InvalidToken), "{wrong}");
         }
     }
 
@@ -263,15 +265,15 @@ mod tests {
     }
 
     #[test]
-    fn a_form_is_read_as_browsers_write_it() {
-        let form = Form::read("reason=host%20is+full%21&for=30m&broken=%zz%&for=9h&&alone");
+    fn parses_urlencoded_form() {
+        let form = FormData::parse("reason=host%20is+full%21&for=30m&broken=%zz%&for=9h&&alone");
         assert_eq!((form.get("reason"), form.get("for")), ("host is full!", "30m"));
         assert_eq!((form.get("broken"), form.get("alone"), form.get("none")), ("%zz%", "", ""));
     }
 
     #[test]
-    fn a_name_stands_in_an_address_as_one_part_of_it() {
-        assert_eq!(in_address("a b/../<é"), "a%20b%2F..%2F%3C%C3%A9");
-        assert_eq!(plain(&in_address("a b/../<é")), "a b/../<é");
+    fn url_encoding_keeps_name_in_one_segment() {
+        assert_eq!(url_encode("a b/../<é"), "a%20b%2F..%2F%3C%C3%A9");
+        assert_eq!(url_decode(&url_encode("a b/../<é")), "a b/../<é");
     }
 }

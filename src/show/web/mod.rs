@@ -1,29 +1,28 @@
-//! The TCP listener on the loopback: `/metrics`, `/healthz` and `/readyz` (`programs`), and the dashboard (`site`). If
-//! configured, a second listener for other hosts serves only programs (`scrape`).
+//! The loopback TCP listener: `/metrics`, `/healthz` and `/readyz` (`programs`), and the dashboard (`site`). If
+//! configured, a second listener for other hosts serves only the monitoring endpoints (`scrape`).
 //!
-//! Bounded: [`CONNECTIONS_MAX`] connections, of which the oldest is closed for the newest (`connections`), so that slow
-//! connections never keep a scrape out. Also bounded: [`HEADER_WITHIN`] for a request's head, [`CONNECTED_FOR`] for the
-//! whole request, writes that the client does not take (`stall`), slow work (`workers`), the size of a form (`guard`),
-//! and pages that listen (`events`).
+//! Limits: [`MAX_CONNECTIONS`] connections, with the oldest evicted for the newest (`connections`), so that slow
+//! clients never lock out a scrape; [`HEADER_TIMEOUT`] for a request head; [`MAX_CONNECTION_AGE`] for a whole
+//! connection; stalled writes (`stall`); slow work (`workers`); form size (`guard`); and event streams (`events`).
 
-mod act;
+mod ack;
 mod archive;
 mod assets;
 mod connections;
-mod door;
 mod events;
+mod forms;
 mod guard;
 mod history;
+mod login;
+mod monitoring;
 mod openapi;
 mod page;
-mod programs;
 pub mod routes;
 mod scrape;
-mod seen;
 mod site;
 pub mod socket;
-mod stall;
 mod workers;
+mod write_timeout;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -40,46 +39,45 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
-use connections::Connections;
-pub use door::Door;
-pub use guard::Guard;
-pub use page::of_state as page_of_state;
-pub use programs::Programs;
+use connections::ConnectionLimiter;
+pub use guard::RequestGuard;
+pub use login::LoginTokens;
+pub use monitoring::MonitoringEndpoints;
+pub use page::render_state as page_of_state;
 pub use scrape::serve_metrics;
-pub use site::Site;
+pub use site::DashboardSite;
 
-/// Places for the pages that listen, and for scrapes, probes and people beside them.
-const CONNECTIONS_MAX: usize = 4 * events::LISTENERS_MAX;
-const HEADER_WITHIN: Duration = Duration::from_secs(5);
-/// After this time every connection is closed. A page that listens connects again by itself.
-const CONNECTED_FOR: Duration = Duration::from_secs(10 * 60);
+/// Leaves room for scrapes, probes and users besides the event streams.
+const MAX_CONNECTIONS: usize = 4 * events::MAX_STREAMS;
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Every connection is closed after this time. Event streams reconnect automatically.
+const MAX_CONNECTION_AGE: Duration = Duration::from_secs(10 * 60);
 
 /// Everything that the dashboard and the metrics need.
 #[derive(Debug)]
-pub struct Listening {
+pub struct WebListener {
     /// The bound socket. It belongs to no runtime yet, because the serving thread has its own.
     pub listener: std::net::TcpListener,
-    /// The program's metrics.
     pub metrics: PrometheusHandle,
     /// Which requests are accepted.
-    pub guard: Guard,
-    /// Who may act.
-    pub door: Arc<Door>,
-    /// Where other hosts read the metrics; none: nowhere.
+    pub guard: RequestGuard,
+    /// Which browsers may submit commands.
+    pub logins: Arc<LoginTokens>,
+    /// The optional second listener, for scrapes from other hosts.
     pub metrics_listen: Option<MetricsListenerConfig>,
 }
 
-impl Listening {
-    /// Makes a new token. `names` are the dashboard's host names besides those of the loopback.
+impl WebListener {
+    /// Generates a new CSRF token. `names` are the dashboard's host names besides the loopback ones.
     ///
     /// # Errors
-    /// The system does not report the listener's address, or gives no randomness for the token.
-    pub fn new(listener: TcpListener, metrics: PrometheusHandle, names: &[String]) -> std::io::Result<Listening> {
+    /// The listener's address is unavailable, or the system RNG fails.
+    pub fn new(listener: TcpListener, metrics: PrometheusHandle, names: &[String]) -> std::io::Result<WebListener> {
         let address = listener.local_addr()?;
-        let guard = Guard::new(address.ip(), names);
+        let guard = RequestGuard::new(address.ip(), names);
         let guard = guard.ok_or_else(|| std::io::Error::other("the system gives no randomness"))?;
-        let door = Arc::new(Door::new(address));
-        Ok(Listening { listener: listener.into_std()?, metrics, guard, door, metrics_listen: None })
+        let logins = Arc::new(LoginTokens::new(address));
+        Ok(WebListener { listener: listener.into_std()?, metrics, guard, logins, metrics_listen: None })
     }
 }
 
@@ -91,32 +89,35 @@ pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
-/// An answer: whole, or a stream of events.
-type Answer = routes::Reply;
+/// A response with a complete body or an event stream.
+type HttpResponse = routes::ApiResponse;
 
 /// Serves until it is dropped.
-pub async fn serve(listener: std::net::TcpListener, site: Arc<Site>) {
+pub async fn serve(listener: std::net::TcpListener, site: Arc<DashboardSite>) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "the dashboard and the metrics cannot be served"),
     };
-    take(&listener, |stream| {
+    accept_loop(&listener, |stream| {
         let site = Arc::clone(&site);
-        let answer = move |request| {
+        let handler = move |request| {
             let site = Arc::clone(&site);
             async move { site.respond(request).await }
         };
-        speak(stall::Stall::new(stream), answer)
+        serve_connection(write_timeout::WriteTimeoutStream::new(stream), handler)
     })
     .await;
 }
 
 /// Accepts connections forever.
-async fn take<C: Future<Output = ()> + Send + 'static>(listener: &TcpListener, connection: impl Fn(TcpStream) -> C) {
-    let mut connections = Connections::new(CONNECTIONS_MAX);
+async fn accept_loop<C: Future<Output = ()> + Send + 'static>(
+    listener: &TcpListener,
+    connection: impl Fn(TcpStream) -> C,
+) {
+    let mut connections = ConnectionLimiter::new(MAX_CONNECTIONS);
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => connections.enter(connection(stream)).await,
+            Ok((stream, _)) => connections.spawn(connection(stream)).await,
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
                 // Most likely there are no file descriptors left, so other connections must end first.
@@ -126,27 +127,27 @@ async fn take<C: Future<Output = ()> + Send + 'static>(listener: &TcpListener, c
     }
 }
 
-/// One connection, from its first request to its end.
-async fn speak<A: Future<Output = Answer>>(
+/// Serves HTTP/1 on one connection until it closes or times out.
+async fn serve_connection<A: Future<Output = HttpResponse>>(
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    answer: impl Fn(Request<Incoming>) -> A,
+    handler: impl Fn(Request<Incoming>) -> A,
 ) {
-    let answer = hyper::service::service_fn(move |request: Request<Incoming>| {
-        let answer = answer(request);
-        async move { Ok::<_, Infallible>(answer.await) }
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        let response = handler(request);
+        async move { Ok::<_, Infallible>(response.await) }
     });
     let connection = hyper::server::conn::http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_WITHIN)
-        .serve_connection(TokioIo::new(stream), answer);
-    if let Ok(Err(error)) = tokio::time::timeout(CONNECTED_FOR, connection).await {
+        .header_read_timeout(HEADER_TIMEOUT)
+        .serve_connection(TokioIo::new(stream), service);
+    if let Ok(Err(error)) = tokio::time::timeout(MAX_CONNECTION_AGE, connection).await {
         tracing::debug!(%error, "a connection to the listener ended badly");
     }
 }
 
-fn text(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Answer {
-    let mut answer = Response::new(Full::new(body.into()).boxed());
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
-    answer
+fn text_response(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
+    let mut response = Response::new(Full::new(body.into()).boxed());
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
 }

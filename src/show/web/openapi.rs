@@ -2,8 +2,8 @@
 
 use hyper::StatusCode;
 
-use super::{Answer, text};
+use super::{HttpResponse, text_response};
 
-pub(super) fn document() -> Answer {
-    text(StatusCode::OK, "application/json", include_str!("../../../docs/openapi.json"))
+pub(super) fn document() -> HttpResponse {
+    text_response(StatusCode::OK, "application/json", include_str!("../../../docs/openapi.json"))
 }

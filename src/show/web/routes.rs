@@ -2,16 +2,16 @@
 //!
 //! | request | answer |
 //! |---|---|
-//! | `GET /api/v1/status[?cluster=NAME]` | what is known: a list of `api::State` |
-//! | `GET /api/v1/clusters/NAME/plans[?playbook=P&node=N]` | what defib would do, or why not: an `api::Answer` |
-//! | `GET /api/v1/history[?after=REVISION]` | the latest records: a list of `api::Record`, 500 at most |
+//! | `GET /api/v1/status[?cluster=NAME]` | what is known: a list of `api::ClusterStateJson` |
+//! | `GET /api/v1/clusters/NAME/plans[?playbook=P&node=N]` | what defib would do, or why not: an `api::CommandResponse` |
+//! | `GET /api/v1/history[?after=REVISION]` | the latest records: a list of `api::EventRecordJson`, 500 at most |
 //! | `GET /api/v1/events[?after=REVISION]` | the same as it happens: server-sent events `status`, `record`, `beat` |
-//! | `POST /api/v1/{recover,pause,resume,ack}` | a command as JSON; answered by an `api::Answer` once it is durable |
-//! | `POST /api/v1/reload` | loads the configuration anew: an `api::Answer` once it is in force; only over the socket |
-//! | `POST /api/v1/dashboard` | a link that lets a browser act, as an `api::Answer`'s text; only over the socket |
+//! | `POST /api/v1/{recover,pause,resume,ack}` | a command as JSON; answered by an `api::CommandResponse` once it is durable |
+//! | `POST /api/v1/reload` | loads the configuration anew: an `api::CommandResponse` once it is in force; only over the socket |
+//! | `POST /api/v1/dashboard` | a link that lets a browser act, as an `api::CommandResponse`'s text; only over the socket |
 //!
-//! A command is a JSON object. Slow answers are made beside the loop that answers (`workers`). Left out: who may send
-//! requests. The file mode protects the socket; the TCP listener's guard runs before [`get`].
+//! A command is a JSON object. Slow responses are built off the server's event loop (`workers`). Authorization happens
+//! elsewhere: the file mode protects the socket, and the TCP listener's guard runs before [`handle_get`].
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -30,34 +30,35 @@ use hyper::{Response, StatusCode};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::workers::Workers;
-use crate::api::{self, Answer, CommandRequest, OTHERWISE, ROOT, Said, State};
-use crate::hub::{Hub, HubError};
+use super::workers::BlockingPool;
+use crate::api::{
+    self, API_PATH_PREFIX, CONFIG_MISMATCH_HINT, ClusterStateJson, CommandOutcome, CommandRequest, CommandResponse,
+};
+use crate::hub::{HubError, StatusHub};
 
-/// The greatest size of a command in bytes.
-pub const COMMAND_BYTES_MAX: usize = 16 * 1024;
-/// A client that follows the events gets one at least this often.
-const BEAT_EVERY: Duration = Duration::from_secs(1);
-/// After this time a client that follows must connect again, so that no place is taken forever.
-const FOLLOW_FOR: Duration = Duration::from_secs(10 * 60);
+pub const MAX_COMMAND_BYTES: usize = 16 * 1024;
+/// An event stream sends an event at least this often.
+const BEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// An event stream ends after this time and the client must reconnect, so that no slot is held forever.
+const MAX_STREAM_AGE: Duration = Duration::from_secs(10 * 60);
 
-/// An answer: whole, or a stream of events.
-pub type Reply = Response<BoxBody<Bytes, Infallible>>;
+/// A response with a complete body or an event stream.
+pub type ApiResponse = Response<BoxBody<Bytes, Infallible>>;
 
-/// Answers a GET below [`ROOT`]. `by` is the user.
-pub(super) async fn get(
-    hub: &Arc<Hub>,
-    workers: &Workers,
-    by: String,
+/// Handles a GET below [`API_PATH_PREFIX`].
+pub(super) async fn handle_get(
+    hub: &Arc<StatusHub>,
+    workers: &BlockingPool,
+    user: String,
     path: &str,
     query: &BTreeMap<String, String>,
-) -> Reply {
-    let Some(rest) = path.strip_prefix(ROOT) else { return missing(hub) };
+) -> ApiResponse {
+    let Some(rest) = path.strip_prefix(API_PATH_PREFIX) else { return not_found(hub) };
     let after = || query.get("after").and_then(|text| text.parse().ok());
     match rest.split('/').collect::<Vec<_>>().as_slice() {
         ["status"] => {
-            let (name, at) = (query.get("cluster").cloned(), Arc::clone(hub));
-            on_worker(hub, workers, move || status(&at, name.as_deref())).await
+            let (name, shared_hub) = (query.get("cluster").cloned(), Arc::clone(hub));
+            on_worker(hub, workers, move || status_response(&shared_hub, name.as_deref())).await
         }
         ["clusters", name, "plans"] => {
             let recover = RecoveryRequest {
@@ -66,54 +67,60 @@ pub(super) async fn get(
                 node: query.get("node").cloned(),
                 ..RecoveryRequest::default()
             };
-            answer(hub, by, OperatorAction::Preview(recover)).await
+            submit_command(hub, user, OperatorAction::Preview(recover)).await
         }
         ["history"] => {
-            let (records, at) = (hub.records_after(after().unwrap_or(0)), Arc::clone(hub));
-            let records =
-                move || records.iter().map(|(revision, record)| api::record(*revision, record)).collect::<Vec<_>>();
-            on_worker(hub, workers, move || json(&at, &records())).await
+            let (records, shared_hub) = (hub.records_after(after().unwrap_or(0)), Arc::clone(hub));
+            let records = move || {
+                records.iter().map(|(revision, record)| api::record_to_json(*revision, record)).collect::<Vec<_>>()
+            };
+            on_worker(hub, workers, move || json_response(&shared_hub, &records())).await
         }
         ["openapi.json"] => super::openapi::document(),
-        ["events"] => follow(hub, after().unwrap_or_else(|| hub.revision(""))),
-        _ => missing(hub),
+        ["events"] => stream_events(hub, after().unwrap_or_else(|| hub.revision(""))),
+        _ => not_found(hub),
     }
 }
 
-async fn on_worker(hub: &Hub, workers: &Workers, make: impl FnOnce() -> Reply + Send + 'static) -> Reply {
-    let failed = || refused(hub, StatusCode::INTERNAL_SERVER_ERROR, "the answer could not be made");
+async fn on_worker(
+    hub: &StatusHub,
+    workers: &BlockingPool,
+    make: impl FnOnce() -> ApiResponse + Send + 'static,
+) -> ApiResponse {
+    let failed = || error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "the answer could not be made");
     workers.run(make).await.unwrap_or_else(failed)
 }
 
-fn status(hub: &Hub, cluster: Option<&str>) -> Reply {
-    let Some(name) = cluster else { return json(hub, &states(hub)) };
-    let unwatched = || refused(hub, StatusCode::NOT_FOUND, format!("it does not watch {name}: {OTHERWISE}"));
-    state_of(hub, name).map_or_else(unwatched, |state| json(hub, &[state]))
+fn status_response(hub: &StatusHub, cluster: Option<&str>) -> ApiResponse {
+    let Some(name) = cluster else { return json_response(hub, &all_states(hub)) };
+    let unwatched =
+        || error_response(hub, StatusCode::NOT_FOUND, format!("it does not watch {name}: {CONFIG_MISMATCH_HINT}"));
+    cluster_state(hub, name).map_or_else(unwatched, |state| json_response(hub, &[state]))
 }
 
-/// Carries out a command that was posted below [`ROOT`]. `by` is the user, and is recorded.
-pub async fn post(hub: &Arc<Hub>, by: String, path: &str, body: &[u8]) -> Reply {
-    let asked = match CommandRequest::read(body) {
-        Ok(asked) => asked,
-        Err(why) => return refused(hub, StatusCode::BAD_REQUEST, format!("not a command: {why}")),
+/// Executes a command that was posted below [`API_PATH_PREFIX`]. `user` is recorded in the journal.
+pub async fn handle_post(hub: &Arc<StatusHub>, user: String, path: &str, body: &[u8]) -> ApiResponse {
+    let request = match CommandRequest::parse(body) {
+        Ok(request) => request,
+        Err(reason) => return error_response(hub, StatusCode::BAD_REQUEST, format!("not a command: {reason}")),
     };
-    match meant(hub, path.strip_prefix(ROOT).unwrap_or_default(), asked) {
-        Ok(Some(ask)) => answer(hub, by, ask).await,
-        Ok(None) => missing(hub),
-        Err(text) => refused(hub, StatusCode::BAD_REQUEST, text),
+    match parse_command(hub, path.strip_prefix(API_PATH_PREFIX).unwrap_or_default(), request) {
+        Ok(Some(command)) => submit_command(hub, user, command).await,
+        Ok(None) => not_found(hub),
+        Err(text) => error_response(hub, StatusCode::BAD_REQUEST, text),
     }
 }
 
-/// The command behind a name; none if there is no such command.
-fn meant(hub: &Hub, name: &str, asked: CommandRequest) -> Result<Option<OperatorAction>, String> {
-    let settled = hub.settled();
-    let watched = &settled.watched;
-    if let Some(cluster) = &asked.cluster
-        && !watched.iter().any(|one| one.name == *cluster)
+/// Builds the command `name` from the request. `None` if there is no such command.
+fn parse_command(hub: &StatusHub, name: &str, request: CommandRequest) -> Result<Option<OperatorAction>, String> {
+    let config = hub.settings();
+    let watched = &config.clusters;
+    if let Some(cluster) = &request.cluster
+        && !watched.iter().any(|known| known.name == *cluster)
     {
         return Err(format!("there is no cluster {cluster}"));
     }
-    let one = |cluster: Option<String>| match (cluster, watched.as_slice()) {
+    let resolve_cluster = |cluster: Option<String>| match (cluster, watched.as_slice()) {
         (Some(cluster), _) => Ok(cluster),
         (None, [only]) => Ok(only.name.clone()),
         (None, several) => {
@@ -121,109 +128,120 @@ fn meant(hub: &Hub, name: &str, asked: CommandRequest) -> Result<Option<Operator
             Err(format!("which cluster? name one with --cluster: {}", names.join(", ")))
         }
     };
-    let given = |what: &str, value: Option<String>| value.ok_or_else(|| format!("{what} is missing"));
+    let required = |field: &str, value: Option<String>| value.ok_or_else(|| format!("{field} is missing"));
     Ok(Some(match name {
         "pause" => OperatorAction::Pause {
-            cluster: asked.cluster,
-            reason: given("a reason", asked.reason)?,
-            for_: Duration::from_millis(asked.for_ms.ok_or("for how long is missing")?),
+            cluster: request.cluster,
+            reason: required("a reason", request.reason)?,
+            for_: Duration::from_millis(request.for_ms.ok_or("for how long is missing")?),
         },
-        "resume" => OperatorAction::Resume { cluster: asked.cluster },
+        "resume" => OperatorAction::Resume { cluster: request.cluster },
         "ack" => OperatorAction::Ack {
-            cluster: one(asked.cluster)?,
-            playbook: given("the playbook", asked.playbook)?,
-            node: given("the node", asked.node)?,
+            cluster: resolve_cluster(request.cluster)?,
+            playbook: required("the playbook", request.playbook)?,
+            node: required("the node", request.node)?,
         },
-        "approve" => OperatorAction::Approve { cluster: one(asked.cluster)?, run: given("the run", asked.run)? },
+        "approve" => OperatorAction::Approve {
+            cluster: resolve_cluster(request.cluster)?,
+            run: required("the run", request.run)?,
+        },
         "recover" => {
             let recover = RecoveryRequest {
-                cluster: one(asked.cluster)?,
-                playbook: asked.playbook,
-                node: asked.node,
-                plan: asked.plan,
-                waive_for: asked.waive_for,
-                pass_limits: asked.pass_limits,
+                cluster: resolve_cluster(request.cluster)?,
+                playbook: request.playbook,
+                node: request.node,
+                plan: request.plan,
+                waive_for: request.waive_for,
+                pass_limits: request.pass_limits,
             };
-            if asked.preview { OperatorAction::Preview(recover) } else { OperatorAction::Recover(recover) }
+            if request.preview { OperatorAction::Preview(recover) } else { OperatorAction::Recover(recover) }
         }
         _ => return Ok(None),
     }))
 }
 
-async fn answer(hub: &Arc<Hub>, by: String, ask: OperatorAction) -> Reply {
-    answered(hub, hub.ask(by, ask).await)
+async fn submit_command(hub: &Arc<StatusHub>, user: String, command: OperatorAction) -> ApiResponse {
+    command_response(hub, hub.request(user, command).await)
 }
 
 /// Loads the configuration again.
-pub(super) async fn reload(hub: &Arc<Hub>, by: String) -> Reply {
-    answered(hub, hub.reload(by).await)
+pub(super) async fn reload(hub: &Arc<StatusHub>, user: String) -> ApiResponse {
+    command_response(hub, hub.reload(user).await)
 }
 
-fn answered(hub: &Hub, reply: Result<defib_engine::command::CommandReply, HubError>) -> Reply {
+fn command_response(hub: &StatusHub, reply: Result<defib_engine::command::CommandReply, HubError>) -> ApiResponse {
     match reply {
-        Ok(reply) => json(hub, &Answer { model: hub.settled().model, ..Answer::of(&reply, hub.clock().tick()) }),
-        Err(error @ (HubError::Silent | HubError::Cut)) => {
-            bare(hub, StatusCode::GATEWAY_TIMEOUT, Said::Unknown, error.to_string())
+        Ok(reply) => json_response(
+            hub,
+            &CommandResponse {
+                simulated: hub.settings().simulated,
+                ..CommandResponse::from_reply(&reply, hub.clock().tick())
+            },
+        ),
+        Err(error @ (HubError::Timeout | HubError::Interrupted)) => {
+            message_response(hub, StatusCode::GATEWAY_TIMEOUT, CommandOutcome::Unknown, error.to_string())
         }
-        Err(error) => refused(hub, StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+        Err(error) => error_response(hub, StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
     }
 }
 
-/// What is known of every cluster.
+/// Returns the state of every cluster.
 #[must_use]
-pub fn states(hub: &Hub) -> Vec<State> {
-    hub.settled().watched.iter().map(|watched| hub.state(watched)).collect()
+pub fn all_states(hub: &StatusHub) -> Vec<ClusterStateJson> {
+    hub.settings().clusters.iter().map(|watched| hub.state(watched)).collect()
 }
 
-/// What is known of one cluster; none if there is no such cluster.
+/// Returns the state of one cluster, or `None` if it is not watched.
 #[must_use]
-pub fn state_of(hub: &Hub, name: &str) -> Option<State> {
-    hub.settled().watched.iter().find(|watched| watched.name == name).map(|watched| hub.state(watched))
+pub fn cluster_state(hub: &StatusHub, name: &str) -> Option<ClusterStateJson> {
+    hub.settings().clusters.iter().find(|watched| watched.name == name).map(|watched| hub.state(watched))
 }
 
-fn json(hub: &Hub, value: &impl Serialize) -> Reply {
+fn json_response(hub: &StatusHub, value: &impl Serialize) -> ApiResponse {
     match serde_json::to_string(value) {
-        Ok(text) => whole(StatusCode::OK, &text),
-        Err(error) => refused(hub, StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        Ok(text) => raw_json_response(StatusCode::OK, &text),
+        Err(error) => error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
     }
 }
 
-pub(super) fn refused(hub: &Hub, status: StatusCode, text: impl Into<String>) -> Reply {
-    bare(hub, status, Said::Refused, text.into())
+pub(super) fn error_response(hub: &StatusHub, status: StatusCode, text: impl Into<String>) -> ApiResponse {
+    message_response(hub, status, CommandOutcome::Refused, text.into())
 }
 
-/// An answer that is a sentence. In a rehearsal every answer, also a refusal, says that it is about a model.
-fn bare(hub: &Hub, status: StatusCode, answer: Said, text: String) -> Reply {
-    let model = hub.settled().model;
-    let answer = Answer { version: api::VERSION, answer, text, model, run: None, plans: Vec::new() };
-    whole(status, &serde_json::to_string(&answer).unwrap_or_default())
+/// Builds a response with only a message. In a rehearsal, every response, even an error, is marked as simulated.
+fn message_response(hub: &StatusHub, status: StatusCode, kind: CommandOutcome, text: String) -> ApiResponse {
+    let simulated = hub.settings().simulated;
+    let answer =
+        CommandResponse { version: api::API_VERSION, outcome: kind, text, simulated, run: None, plans: Vec::new() };
+    raw_json_response(status, &serde_json::to_string(&answer).unwrap_or_default())
 }
 
 /// A link, or the reason why there is none.
-pub(super) fn linked(hub: &Hub, link: Result<Option<String>, &str>) -> Reply {
+pub(super) fn link_response(hub: &StatusHub, link: Result<Option<String>, &str>) -> ApiResponse {
     match link {
-        Ok(Some(link)) => bare(hub, StatusCode::OK, Said::Done, link),
-        Ok(None) => refused(hub, StatusCode::INTERNAL_SERVER_ERROR, "the system gives no randomness"),
-        Err(why) => refused(hub, StatusCode::NOT_FOUND, why),
+        Ok(Some(link)) => message_response(hub, StatusCode::OK, CommandOutcome::Done, link),
+        Ok(None) => error_response(hub, StatusCode::INTERNAL_SERVER_ERROR, "the system gives no randomness"),
+        Err(reason) => error_response(hub, StatusCode::NOT_FOUND, reason),
     }
 }
 
-fn missing(hub: &Hub) -> Reply {
-    refused(hub, StatusCode::NOT_FOUND, "there is no such thing, or no such cluster")
+fn not_found(hub: &StatusHub) -> ApiResponse {
+    error_response(hub, StatusCode::NOT_FOUND, "there is no such thing, or no such cluster")
 }
 
-/// JSON without control characters that a terminal would obey.
-fn whole(status: StatusCode, json: &str) -> Reply {
+/// Builds a JSON response, escaping control characters that a terminal would interpret.
+fn raw_json_response(status: StatusCode, json: &str) -> ApiResponse {
     let mut response = Response::new(Full::new(Bytes::from(escape_invisible(json).into_owned())).boxed());
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-/// Events for one client. At most one event waits; a client that does not take it is disconnected and connects again.
-struct Events(mpsc::Receiver<Bytes>);
+/// The event stream of one client. At most one event is buffered. A client that does not read it is disconnected and
+/// reconnects.
+struct ApiEventStream(mpsc::Receiver<Bytes>);
 
-impl Body for Events {
+impl Body for ApiEventStream {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -235,51 +253,51 @@ impl Body for Events {
     }
 }
 
-fn follow(hub: &Arc<Hub>, mut after: u64) -> Reply {
+fn stream_events(hub: &Arc<StatusHub>, mut after: u64) -> ApiResponse {
     let (sender, events) = mpsc::channel(1);
     let hub = Arc::clone(hub);
     tokio::spawn(async move {
-        let mut changes = hub.changes();
-        let until = tokio::time::Instant::now() + FOLLOW_FOR;
-        let mut shown: BTreeMap<String, u64> = BTreeMap::new();
+        let mut changes = hub.subscribe();
+        let until = tokio::time::Instant::now() + MAX_STREAM_AGE;
+        let mut sent_revisions: BTreeMap<String, u64> = BTreeMap::new();
         while tokio::time::Instant::now() < until {
-            let text = news(&hub, &mut after, &mut shown);
-            if sender.send_timeout(Bytes::from(text), 2 * BEAT_EVERY).await.is_err() {
+            let text = pending_events(&hub, &mut after, &mut sent_revisions);
+            if sender.send_timeout(Bytes::from(text), 2 * BEAT_INTERVAL).await.is_err() {
                 return;
             }
-            let _ = tokio::time::timeout(BEAT_EVERY, changes.changed()).await;
+            let _ = tokio::time::timeout(BEAT_INTERVAL, changes.changed()).await;
         }
     });
-    let mut response = Response::new(Events(events).boxed());
+    let mut response = Response::new(ApiEventStream(events).boxed());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     response
 }
 
-/// Everything new since the last call as events, with a beat at the end.
-fn news(hub: &Hub, after: &mut u64, shown: &mut BTreeMap<String, u64>) -> String {
+/// Returns everything new since the last call as events, followed by a beat.
+fn pending_events(hub: &StatusHub, after: &mut u64, sent_revisions: &mut BTreeMap<String, u64>) -> String {
     let mut text = String::new();
     let mut event = |name: &str, id: u64, value: serde_json::Result<String>| {
         text.push_str(&format!("event: {name}\nid: {id}\ndata: {}\n\n", escape_invisible(&value.unwrap_or_default())));
     };
     for (revision, record) in hub.records_after(*after) {
-        event("record", revision, serde_json::to_string(&api::record(revision, &record)));
+        event("record", revision, serde_json::to_string(&api::record_to_json(revision, &record)));
         *after = revision;
     }
-    for watched in &hub.settled().watched {
+    for watched in &hub.settings().clusters {
         let (revision, _) = hub.latest(&watched.name);
-        if shown.insert(watched.name.clone(), revision) != Some(revision) {
+        if sent_revisions.insert(watched.name.clone(), revision) != Some(revision) {
             event("status", revision, serde_json::to_string(&hub.state(watched)));
         }
     }
-    let late_ms = u64::try_from(hub.late().as_millis()).unwrap_or(u64::MAX);
+    let late_ms = u64::try_from(hub.loop_lag().as_millis()).unwrap_or(u64::MAX);
     let beat = serde_json::json!({"at_ms": hub.clock().now().wall.0, "late_ms": late_ms});
     event("beat", *after, Ok(beat.to_string()));
     text
 }
 
-/// The fields after a `?`. If a name appears twice, the first value counts. Invalid escapes stay as they are.
+/// Parses a query string. If a name appears twice, the first value wins. Percent escapes are not decoded.
 #[must_use]
-pub fn query(text: Option<&str>) -> BTreeMap<String, String> {
+pub fn parse_query(text: Option<&str>) -> BTreeMap<String, String> {
     let mut fields = BTreeMap::new();
     for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -294,17 +312,17 @@ mod tests {
     use defib_engine::settings::OperatingMode;
 
     use super::*;
-    use crate::hub::Settled;
+    use crate::hub::HubSettings;
 
     #[tokio::test]
-    async fn what_is_no_command_is_refused_and_a_rehearsal_says_that_it_is_one() {
-        for model in [false, true] {
-            let settled = Settled { mode: OperatingMode::Observe, model, ..Settled::default() };
-            let (hub, questions) = Hub::new(Clock::start(), settled);
+    async fn rejects_invalid_commands_and_marks_simulation() {
+        for simulated in [false, true] {
+            let config = HubSettings { mode: OperatingMode::Observe, simulated, ..HubSettings::default() };
+            let (hub, commands) = StatusHub::new(Clock::start(), config);
             let hub = Arc::new(hub);
-            drop(questions);
+            drop(commands);
             let pause = r#"{"reason": "racks", "for_ms": 60000}"#;
-            let wrong = [
+            let cases = [
                 ("pause", r#"[null, null, "racks", 60000, null, null, null, false, false, false]"#, "no JSON object"),
                 ("pause", r#""racks""#, "no JSON object"),
                 ("pause", "", "no JSON object"),
@@ -313,12 +331,13 @@ mod tests {
                 ("erase", "{}", "no such thing"),
                 ("pause", pause, "the daemon is ending"),
             ];
-            for (name, body, expected) in wrong {
-                let reply = post(&hub, "ann".to_owned(), &format!("{ROOT}{name}"), body.as_bytes()).await;
+            for (name, body, expected) in cases {
+                let reply =
+                    handle_post(&hub, "ann".to_owned(), &format!("{API_PATH_PREFIX}{name}"), body.as_bytes()).await;
                 let body = reply.into_body().collect().await.unwrap().to_bytes();
-                let answer: Answer = serde_json::from_slice(&body).unwrap();
+                let answer: CommandResponse = serde_json::from_slice(&body).unwrap();
                 assert!(answer.text.contains(expected), "{expected}: {answer:?}");
-                assert_eq!((answer.answer, answer.model), (Said::Refused, model), "{expected}");
+                assert_eq!((answer.outcome, answer.simulated), (CommandOutcome::Refused, simulated), "{expected}");
             }
         }
     }

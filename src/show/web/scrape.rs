@@ -1,8 +1,7 @@
-//! `metrics-listen`: a second listener, for a Prometheus on another host. It serves only programs, and has no pages.
+//! `metrics-listen`: a second listener, for a Prometheus on another host. It serves only the monitoring endpoints.
 //!
-//! With a certificate it speaks TLS. With a token it answers only requests that carry the token. Its address may appear
-//! after defib has started. If a file cannot be used, connections are closed and defib runs on; the log reports the
-//! reason once.
+//! With a certificate it uses TLS. With a token it requires that bearer token. Its address may appear after defib has
+//! started. If a file is unusable, connections are closed and defib keeps running; the reason is logged once.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,85 +17,89 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use super::programs::Programs;
-use super::stall::Stall;
-use super::workers::Workers;
-use super::{Answer, HEADER_WITHIN, guard, speak, take, text};
+use super::monitoring::MonitoringEndpoints;
+use super::workers::BlockingPool;
+use super::write_timeout::WriteTimeoutStream;
+use super::{HEADER_TIMEOUT, HttpResponse, accept_loop, guard, serve_connection, text_response};
 
-/// The state of this listener.
-struct Scrape {
+struct MetricsListener {
     listen: MetricsListenerConfig,
-    programs: Arc<Programs>,
+    endpoints: Arc<MonitoringEndpoints>,
     /// Its files are read on these threads.
-    workers: Workers,
-    /// The last problem with the files that was logged.
-    said: Mutex<Option<String>>,
+    workers: BlockingPool,
+    /// The last logged error about the files.
+    last_error: Mutex<Option<String>>,
 }
 
 /// Serves until it is dropped.
-pub async fn serve_metrics(listen: MetricsListenerConfig, programs: Arc<Programs>) {
+pub async fn serve_metrics(listen: MetricsListenerConfig, endpoints: Arc<MonitoringEndpoints>) {
     let address = listen.address;
-    let net = SubsystemHealthReporter::new(SubsystemKind::MetricsListen, &address.to_string());
-    let failed = |error| {
-        net.report(Some(format!("it cannot listen: {error}")));
+    let health = SubsystemHealthReporter::new(SubsystemKind::MetricsListen, &address.to_string());
+    let on_bind_error = |error| {
+        health.report(Some(format!("it cannot listen: {error}")));
         tracing::error!(
             %error,
             "metrics-listen: cannot listen on {address}; it is tried again. Does this host have the address, and is the port free?"
         );
     };
-    let listener = bind_with_retry(address, failed).await;
-    drop(net);
-    let scrape = Arc::new(Scrape { listen, programs, workers: Workers::default(), said: Mutex::default() });
-    take(&listener, |stream| Arc::clone(&scrape).connection(stream)).await;
+    let listener = bind_with_retry(address, on_bind_error).await;
+    drop(health);
+    let server =
+        Arc::new(MetricsListener { listen, endpoints, workers: BlockingPool::default(), last_error: Mutex::default() });
+    accept_loop(&listener, |stream| Arc::clone(&server).handle_connection(stream)).await;
 }
 
-impl Scrape {
-    async fn connection(self: Arc<Scrape>, stream: TcpStream) {
-        let Some(MetricsAuth { tls, token }) = self.keys().await else { return };
-        let answer =
-            move |request: Request<Incoming>| std::future::ready(answer(&self.programs, token.as_deref(), &request));
-        let stream = Stall::new(stream);
-        let Some(tls) = tls else { return speak(stream, answer).await };
-        match timeout(HEADER_WITHIN, TlsAcceptor::from(tls).accept(stream)).await {
-            Ok(Ok(stream)) => speak(stream, answer).await,
+impl MetricsListener {
+    async fn handle_connection(self: Arc<MetricsListener>, stream: TcpStream) {
+        let Some(MetricsAuth { tls, token }) = self.load_keys().await else { return };
+        let handler = move |request: Request<Incoming>| {
+            std::future::ready(handle_request(&self.endpoints, token.as_deref(), &request))
+        };
+        let stream = WriteTimeoutStream::new(stream);
+        let Some(tls) = tls else { return serve_connection(stream, handler).await };
+        match timeout(HEADER_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await {
+            Ok(Ok(stream)) => serve_connection(stream, handler).await,
             Ok(Err(error)) => tracing::debug!(%error, "a scrape ended before its first word"),
             Err(_) => {}
         }
     }
 
-    /// The current content of the files; none if a file cannot be used, which is logged.
-    async fn keys(&self) -> Option<MetricsAuth> {
+    /// Reads the current keys from their files. Logs the error and returns `None` if a file is unusable.
+    async fn load_keys(&self) -> Option<MetricsAuth> {
         let listen = self.listen.clone();
-        let read = timeout(HEADER_WITHIN, self.workers.run(move || metrics_auth::load_metrics_auth(&listen))).await;
-        let wrong = match read {
+        let read = timeout(HEADER_TIMEOUT, self.workers.run(move || metrics_auth::load_metrics_auth(&listen))).await;
+        let message = match read {
             Ok(Some(Ok(keys))) => {
-                *self.said.lock().unwrap_or_else(PoisonError::into_inner) = None;
+                *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = None;
                 return Some(keys);
             }
             Ok(Some(Err(error))) => format_error_chain(&error),
-            _ => format!("its files were not read within {} s", HEADER_WITHIN.as_secs()),
+            _ => format!("its files were not read within {} s", HEADER_TIMEOUT.as_secs()),
         };
-        let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        if said.as_ref() != Some(&wrong) {
-            tracing::error!("metrics-listen serves nobody: {wrong}");
-            *said = Some(wrong);
+        let mut last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner);
+        if last_error.as_ref() != Some(&message) {
+            tracing::error!("metrics-listen serves nobody: {message}");
+            *last_error = Some(message);
         }
         None
     }
 }
 
-fn answer(programs: &Programs, token: Option<&str>, request: &Request<Incoming>) -> Answer {
-    if token.is_some_and(|token| !shows(request.headers(), token)) {
-        let said = "the token is missing or wrong: send `Authorization: Bearer TOKEN`\n";
-        let mut answer = text(StatusCode::UNAUTHORIZED, "text/plain", said);
-        answer.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        return answer;
+fn handle_request(endpoints: &MonitoringEndpoints, token: Option<&str>, request: &Request<Incoming>) -> HttpResponse {
+    if token.is_some_and(|token| !has_bearer_token(request.headers(), token)) {
+        let message = "the token is missing or wrong: send `Authorization: Bearer TOKEN`\n";
+        let mut response = text_response(StatusCode::UNAUTHORIZED, "text/plain", message);
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        return response;
     }
-    let elsewhere = || text(StatusCode::NOT_FOUND, "text/plain", "only /metrics, /healthz and /readyz are here\n");
-    programs.answer(request.method(), request.uri().path()).unwrap_or_else(elsewhere)
+    let not_found =
+        || text_response(StatusCode::NOT_FOUND, "text/plain", "only /metrics, /healthz and /readyz are here\n");
+    endpoints.respond(request.method(), request.uri().path()).unwrap_or_else(not_found)
 }
 
-fn shows(headers: &HeaderMap, token: &str) -> bool {
-    let shown = guard::only(headers, &AUTHORIZATION).and_then(|value| value.split_once(' '));
-    shown.is_some_and(|(scheme, shown)| scheme.eq_ignore_ascii_case("bearer") && guard::same(shown, token))
+fn has_bearer_token(headers: &HeaderMap, token: &str) -> bool {
+    let presented = guard::single_header(headers, &AUTHORIZATION).and_then(|value| value.split_once(' '));
+    presented.is_some_and(|(scheme, presented)| {
+        scheme.eq_ignore_ascii_case("bearer") && guard::constant_time_eq(presented, token)
+    })
 }

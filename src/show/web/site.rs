@@ -1,4 +1,4 @@
-//! What the listener serves, by path.
+//! The dashboard's router.
 //!
 //! | path | what |
 //! |---|---|
@@ -9,14 +9,14 @@
 //! | `/clusters/NAME/logs/NODE?grep=oom` | the newest lines that a node has sent |
 //! | `/clusters/NAME/incidents/ID?as=markdown` | the report of an incident, as a page or as text |
 //! | `/api/v1/…` | the API's GETs, see `api`; its events and commands are served only over the socket |
-//! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `events` |
+//! | `/events?cluster=NAME&window=15m` | events that keep an open page up to date, see `event_stream` |
 //! | `/assets/…` | the style sheet, the script, the icons, see `assets` |
-//! | `/open?key=KEY` | lets a browser act, see `door` |
+//! | `/open?key=KEY` | lets a browser act, see `logins` |
 //! | `/seen/TICKET` | the link "I have seen it" of a message, see `seen` |
 //! | `POST /clusters/NAME/{pause,resume,recover}` | a form of ours, see `act` |
 //! | `/clusters/NAME/recover?waive_for=yes&pass_limits=yes` | what a recovery would do |
 //!
-//! Everything but the first line is served only under our own host names, see `guard`.
+//! Everything except the first row is served only under the dashboard's own host names, see `guard`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,406 +31,453 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION, SET_COOKIE};
 use hyper::{Method, Request, Response, StatusCode};
 use tokio::sync::Semaphore;
 
-use super::act::{self, Once, Wish};
-use super::archive::{self, LastOutages};
-use super::door::Door;
-use super::events::{self, Beats};
-use super::guard::{self, Form, Guard, Refusal, in_address, plain};
-use super::history::{self, Window};
-use super::page::{self, Age, Days, Parts, Quiet, Scene, Stamp, Tab};
-use super::workers::Workers;
-use super::{Answer, Programs, assets, routes, text};
-use crate::api::{Level, Watched};
-use crate::hub::{Hub, Settled};
+use super::archive::{self, LastOutageCache};
+use super::events::{self, EventStream};
+use super::forms::{self, RecoverOptions, SubmissionLog};
+use super::guard::{self, FormData, RequestError, RequestGuard, url_decode, url_encode};
+use super::history::{self, TimeWindow};
+use super::login::LoginTokens;
+use super::page::{self, ClusterTab, DaysByCluster, FormToken, PageAge, PageContext, PageUpdate, UptimeHistory};
+use super::workers::BlockingPool;
+use super::{HttpResponse, MonitoringEndpoints, assets, routes, text_response};
+use crate::api::{HealthLevel, WatchedCluster};
+use crate::hub::{HubSettings, StatusHub};
 use crate::report::postmortem;
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 /// How long a form may take to arrive.
-const FORM_WITHIN: Duration = Duration::from_secs(5);
-/// The greatest length of a form's number in bytes: 64 random ones and the form's place on the page.
-const NUMBER_MAX: usize = 96;
+const FORM_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum length of a form's nonce in bytes: 64 random ones and the form's position on the page.
+const MAX_NONCE_BYTES: usize = 96;
 /// The message for a form whose result is no longer kept.
-const FORGOTTEN: &str = "The form was taken; what it came to is among what happened, below.";
+const RESULT_EXPIRED_TEXT: &str = "The form was taken; what it came to is among what happened, below.";
 
 /// How many rows are read for the timeline.
-const RECORDS_MAX: usize = 400;
+const MAX_TIMELINE_ROWS: usize = 400;
 /// How many rows are read for the strips: more than a day with a change every five seconds.
-const ROWS_MAX: usize = 20_000;
-/// A longer list of clusters has no days: an open page gets the whole list with every change.
-const WITH_DAYS_MAX: usize = 24;
+const MAX_STRIP_ROWS: usize = 20_000;
+/// With more clusters, the overview omits the uptime strips: a live page gets the whole list on every change.
+const MAX_CLUSTERS_WITH_UPTIME: usize = 24;
 /// The kinds of row in the timeline.
-const TIMELINE: [&str; 11] =
+const TIMELINE_KINDS: [&str; 11] =
     ["start", "reload", "stop", "finding", "announced", "decision", "outcome", "run", "harm", "command", "route"];
 
-/// Everything that is needed to make pages.
+/// The dashboard's shared state and request handlers.
 #[derive(Debug)]
-pub struct Site {
-    hub: Arc<Hub>,
-    programs: Arc<Programs>,
+pub struct DashboardSite {
+    hub: Arc<StatusHub>,
+    monitoring: Arc<MonitoringEndpoints>,
     journal: PathBuf,
-    guard: Guard,
-    door: Arc<Door>,
-    once: Once,
-    last_outages: LastOutages,
-    /// Pages are made on these threads.
-    workers: Workers,
-    /// Places for pages that listen.
-    listeners: Arc<Semaphore>,
+    guard: RequestGuard,
+    logins: Arc<LoginTokens>,
+    submissions: SubmissionLog,
+    last_outages: LastOutageCache,
+    /// Pages are rendered on these threads.
+    workers: BlockingPool,
+    /// Permits for event streams.
+    stream_permits: Arc<Semaphore>,
 }
 
-/// What an open page shows.
+/// What a live page shows.
 #[derive(Clone, Debug)]
-pub(super) struct View {
+pub(super) struct PageView {
     /// The cluster; empty: all clusters.
     pub(super) cluster: String,
-    pub(super) window: Window,
+    pub(super) window: TimeWindow,
     /// The browser may act.
-    pub(super) acts: bool,
+    pub(super) can_act: bool,
 }
 
 /// Rows of the journal: for the strips, and for the timeline.
-type Rows = Result<(Vec<RecordRow>, Vec<RecordRow>), String>;
+type PageRows = Result<(Vec<RecordRow>, Vec<RecordRow>), String>;
 
-impl Site {
-    /// Called once, before the listener serves. `journal` is the journal's folder.
+impl DashboardSite {
+    /// Called once, before the listener serves. `journal` is the journal directory.
     #[must_use]
-    pub fn new(hub: Arc<Hub>, programs: Arc<Programs>, (guard, door): (Guard, Arc<Door>), journal: PathBuf) -> Site {
-        let listeners = Arc::new(Semaphore::new(events::LISTENERS_MAX));
-        let (once, last_outages, workers) = (Once::default(), LastOutages::default(), Workers::default());
-        Site { hub, programs, journal, guard, door, once, last_outages, workers, listeners }
+    pub fn new(
+        hub: Arc<StatusHub>,
+        monitoring: Arc<MonitoringEndpoints>,
+        (guard, logins): (RequestGuard, Arc<LoginTokens>),
+        journal: PathBuf,
+    ) -> DashboardSite {
+        let stream_permits = Arc::new(Semaphore::new(events::MAX_STREAMS));
+        let (submissions, last_outages, workers) =
+            (SubmissionLog::default(), LastOutageCache::default(), BlockingPool::default());
+        DashboardSite { hub, monitoring, journal, guard, logins, submissions, last_outages, workers, stream_permits }
     }
 
-    /// Answers one request.
-    pub(super) async fn respond(self: &Arc<Self>, request: Request<Incoming>) -> Answer {
+    pub(super) async fn respond(self: &Arc<Self>, request: Request<Incoming>) -> HttpResponse {
         let (head, body) = request.into_parts();
         let path = head.uri.path();
-        if let Some(answer) = self.programs.answer(&head.method, path) {
-            return answer;
+        if let Some(response) = self.monitoring.respond(&head.method, path) {
+            return response;
         }
-        if super::seen::serves(path) {
-            return super::seen::respond(&self.hub, &self.guard, &head, body).await;
+        if super::ack::is_ack_path(path) {
+            return super::ack::respond(&self.hub, &self.guard, &head, body).await;
         }
-        let mut answer = if head.method == Method::POST {
-            self.posted(path, &head.headers, body).await
+        let mut response = if head.method == Method::POST {
+            self.handle_post(path, &head.headers, body).await
         } else {
-            self.shown(&head.method, path, head.uri.query(), &head.headers).await
+            self.handle_get(&head.method, path, head.uri.query(), &head.headers).await
         };
-        guard::protect(answer.headers_mut());
-        answer
+        guard::add_security_headers(response.headers_mut());
+        response
     }
 
-    async fn shown(self: &Arc<Self>, method: &Method, path: &str, raw: Option<&str>, headers: &HeaderMap) -> Answer {
-        let query = &Form::read(raw.unwrap_or_default());
-        if let Err(refusal) = self.guard.named(headers) {
-            return self.refused(StatusCode::MISDIRECTED_REQUEST, &refusal.to_string());
+    async fn handle_get(
+        self: &Arc<Self>,
+        method: &Method,
+        path: &str,
+        raw_query: Option<&str>,
+        headers: &HeaderMap,
+    ) -> HttpResponse {
+        let query = &FormData::parse(raw_query.unwrap_or_default());
+        if let Err(error) = self.guard.check_host(headers) {
+            return self.plain_error(StatusCode::MISDIRECTED_REQUEST, &error.to_string());
         }
         if *method != Method::GET {
-            return self.refused(StatusCode::METHOD_NOT_ALLOWED, "only GET and POST");
+            return self.plain_error(StatusCode::METHOD_NOT_ALLOWED, "only GET and POST");
         }
         match path.split('/').collect::<Vec<_>>().as_slice() {
-            ["", ""] => self.made(Site::front).await,
-            ["", "findings"] => html(StatusCode::OK, page::findings(&self.tabs(), self.age())),
-            ["", "open"] => self.opened(query.get("key")),
+            ["", ""] => self.render_on_worker(DashboardSite::index_page).await,
+            ["", "findings"] => html_response(StatusCode::OK, page::findings(&self.tabs(), self.age())),
+            ["", "open"] => self.redeem_login_link(query.get("key")),
             ["", "events"] => {
-                let (cluster, window) = (query.get("cluster").to_owned(), Window::named(query.get("window")));
-                self.events(View { cluster, window, acts: self.door.visitor(headers).is_some() })
+                let (cluster, window) = (query.get("cluster").to_owned(), TimeWindow::from_name(query.get("window")));
+                self.event_stream(PageView { cluster, window, can_act: self.logins.session_user(headers).is_some() })
             }
             // Other clients follow the events over the socket.
             ["", "api", "v1", rest @ ..] if rest != ["events"] => {
-                routes::get(&self.hub, &self.workers, "dashboard".to_owned(), path, &routes::query(raw)).await
+                routes::handle_get(
+                    &self.hub,
+                    &self.workers,
+                    "dashboard".to_owned(),
+                    path,
+                    &routes::parse_query(raw_query),
+                )
+                .await
             }
-            ["", "assets", _] => assets::at(path).unwrap_or_else(|| self.missing()),
-            ["", "clusters", name, "recover"] => self.review(&plain(name), query, headers).await,
+            ["", "assets", _] => assets::serve_asset(path).unwrap_or_else(|| self.not_found()),
+            ["", "clusters", name, "recover"] => self.recovery_page(&url_decode(name), query, headers).await,
             ["", "clusters", name, "logs", node] => {
-                self.logs(plain(name), plain(node), query.get("grep").to_owned()).await
+                self.logs_page(url_decode(name), url_decode(node), query.get("grep").to_owned()).await
             }
             ["", "clusters", name, "incidents", id] => {
-                let (name, id, markdown) = (plain(name), plain(id), query.get("as") == "markdown");
-                self.made(move |site| site.incident(&name, &id, markdown)).await
+                let (name, id, markdown) = (url_decode(name), url_decode(id), query.get("as") == "markdown");
+                self.render_on_worker(move |site| site.incident_page(&name, &id, markdown)).await
             }
             ["", "clusters", name] => {
-                let (window, said) = (Window::named(query.get("window")), query.get("said").to_owned());
-                let stamp = self.stamp(headers);
-                let view = View { cluster: plain(name), window, acts: stamp.is_some() };
-                self.made(move |site| site.cluster(&view, &said, stamp.as_ref())).await
+                let (window, flash) = (TimeWindow::from_name(query.get("window")), query.get("said").to_owned());
+                let token = self.form_token(headers);
+                let view = PageView { cluster: url_decode(name), window, can_act: token.is_some() };
+                self.render_on_worker(move |site| site.cluster_page(&view, &flash, token.as_ref())).await
             }
-            _ => self.missing(),
+            _ => self.not_found(),
         }
     }
 
-    /// Makes a page that reads the journal, beside the thread that answers.
-    async fn made(self: &Arc<Self>, make: impl FnOnce(&Site) -> Answer + Send + 'static) -> Answer {
+    /// Renders a page that reads the journal, off the server thread.
+    async fn render_on_worker(
+        self: &Arc<Self>,
+        render: impl FnOnce(&DashboardSite) -> HttpResponse + Send + 'static,
+    ) -> HttpResponse {
         let site = Arc::clone(self);
-        let page = self.workers.run(move || make(&site)).await;
-        page.unwrap_or_else(|| self.refused(StatusCode::INTERNAL_SERVER_ERROR, "the page could not be made"))
+        let page = self.workers.run(move || render(&site)).await;
+        page.unwrap_or_else(|| self.plain_error(StatusCode::INTERNAL_SERVER_ERROR, "the page could not be made"))
     }
 
-    fn front(&self) -> Answer {
-        if let [only] = self.hub.settled().watched.as_slice() {
-            return elsewhere(&format!("/clusters/{}", in_address(&only.name)));
+    fn index_page(&self) -> HttpResponse {
+        if let [only] = self.hub.settings().clusters.as_slice() {
+            return redirect(&format!("/clusters/{}", url_encode(&only.name)));
         }
-        html(StatusCode::OK, page::overview(&self.tabs(), &self.days(), self.age()))
+        html_response(StatusCode::OK, page::overview(&self.tabs(), &self.uptime_days(), self.age()))
     }
 
     /// The last days of every cluster, as far as the journal can be read.
-    fn days(&self) -> Days {
-        let (settled, now_ms) = (self.hub.settled(), self.age().as_of_ms);
-        let reader = JournalReader::open(&self.journal).ok().filter(|_| settled.watched.len() <= WITH_DAYS_MAX);
-        let days = |one: &Watched| Some((one.name.clone(), archive::days(reader.as_ref()?, &one.name, now_ms).ok()?));
-        settled.watched.iter().filter_map(days).collect()
+    fn uptime_days(&self) -> DaysByCluster {
+        let (config, now_ms) = (self.hub.settings(), self.age().as_of_ms);
+        let reader =
+            JournalReader::open(&self.journal).ok().filter(|_| config.clusters.len() <= MAX_CLUSTERS_WITH_UPTIME);
+        let days = |entry: &WatchedCluster| {
+            Some((entry.name.clone(), archive::read_days(reader.as_ref()?, &entry.name, now_ms).ok()?))
+        };
+        config.clusters.iter().filter_map(days).collect()
     }
 
-    /// The report of an incident.
-    fn incident(&self, name: &str, id: &str, markdown: bool) -> Answer {
-        let (settled, age) = (self.hub.settled(), self.age());
-        let Some(watched) = settled.watched.iter().find(|watched| watched.name == name) else { return self.missing() };
+    fn incident_page(&self, name: &str, id: &str, markdown: bool) -> HttpResponse {
+        let (config, age) = (self.hub.settings(), self.age());
+        let Some(watched) = config.clusters.iter().find(|watched| watched.name == name) else {
+            return self.not_found();
+        };
         let read = JournalReader::open(&self.journal).and_then(|reader| {
-            let all = archive::incidents(&reader, watched)?;
-            let Some(one) = all.iter().find(|one| one.id.eq_ignore_ascii_case(id)) else { return Ok(None) };
-            Ok(archive::report(&reader, (watched, &settled), one, age.as_of_ms)?.map(|report| (report, all)))
+            let incidents = archive::read_incidents(&reader, watched)?;
+            let Some(entry) = incidents.iter().find(|entry| entry.id.eq_ignore_ascii_case(id)) else { return Ok(None) };
+            Ok(archive::build_report(&reader, (watched, &config), entry, age.as_of_ms)?
+                .map(|report| (report, incidents)))
         });
-        let back = format!("/clusters/{}", in_address(name));
+        let back = format!("/clusters/{}", url_encode(name));
         match read {
             Ok(Some((report, _))) if markdown => {
-                let lines = postmortem::markdown(&report, "defib");
-                text(
+                let lines = postmortem::render_markdown(&report, "defib");
+                text_response(
                     StatusCode::OK,
                     TEXT,
                     lines.iter().map(|line| format!("{}\n", sanitize::escape_invisible(line))).collect::<String>(),
                 )
             }
-            Ok(Some((report, all))) => {
-                html(StatusCode::OK, page::incident((watched, settled.mode), (&self.tabs(), age), &report, &all))
-            }
+            Ok(Some((report, incidents))) => html_response(
+                StatusCode::OK,
+                page::incident((watched, config.mode), (&self.tabs(), age), &report, &incidents),
+            ),
             Ok(None) => {
-                let why = format!(
+                let message = format!(
                     "The journal has no incident {id} of {name}. If it has just begun, reload this page in five seconds."
                 );
-                html(StatusCode::NOT_FOUND, self.message("No such incident", &why, &back))
+                html_response(StatusCode::NOT_FOUND, self.message_page("No such incident", &message, &back))
             }
-            Err(error) => html(
+            Err(error) => html_response(
                 StatusCode::SERVICE_UNAVAILABLE,
-                self.message("The journal cannot be read", &error.to_string(), &back),
+                self.message_page("The journal cannot be read", &error.to_string(), &back),
             ),
         }
     }
 
-    /// What the page of a cluster that people can use shows of its past.
-    fn quiet(&self, watched: &Watched, settled: &Settled) -> Result<Quiet, JournalError> {
+    /// Reads the history shown on the page of a usable cluster.
+    fn uptime_history(&self, watched: &WatchedCluster, config: &HubSettings) -> Result<UptimeHistory, JournalError> {
         let (reader, now_ms) = (JournalReader::open(&self.journal)?, self.age().as_of_ms);
-        let last_outage = self.last_outages.of(&reader, (watched, settled), now_ms)?;
-        Ok(Quiet { days: archive::days(&reader, &watched.name, now_ms)?, last_outage })
+        let last_outage = self.last_outages.get(&reader, (watched, config), now_ms)?;
+        Ok(UptimeHistory { days: archive::read_days(&reader, &watched.name, now_ms)?, last_outage })
     }
 
-    fn tabs(&self) -> Vec<Tab> {
-        let tab = |watched: &Watched| {
-            page::tab(watched, self.hub.settled().mode, self.hub.latest(&watched.name).1.as_deref())
+    fn tabs(&self) -> Vec<ClusterTab> {
+        let tab = |watched: &WatchedCluster| {
+            page::cluster_tab(watched, self.hub.settings().mode, self.hub.latest(&watched.name).1.as_deref())
         };
-        self.hub.settled().watched.iter().map(tab).collect()
+        self.hub.settings().clusters.iter().map(tab).collect()
     }
 
-    fn age(&self) -> Age {
-        let (late, now) = (self.hub.late(), self.hub.clock().now());
-        Age { as_of_ms: now.wall.before(late).0, late, tick: now.mono, model: self.hub.settled().model }
-    }
-
-    fn message(&self, title: &str, text: &str, back: &str) -> String {
-        page::message(title, text, back, self.hub.settled().model)
-    }
-
-    /// A refusal in one line of plain text, for requests that do not come from our pages.
-    fn refused(&self, status: StatusCode, why: &str) -> Answer {
-        let model = if self.hub.settled().model { "MODEL: " } else { "" };
-        text(status, TEXT, format!("{model}{why}\n"))
-    }
-
-    fn missing(&self) -> Answer {
-        html(StatusCode::NOT_FOUND, self.message("Not here", "There is no such page, or no such cluster.", "/"))
-    }
-
-    /// Answers a browser that opened a link of `defib dashboard`.
-    fn opened(&self, key: &str) -> Answer {
-        let Some(cookie) = self.door.open(key).and_then(|cookie| HeaderValue::from_str(&cookie).ok()) else {
-            let why =
-                "This link was followed before, or is older than five minutes: `defib dashboard` prints a new one.";
-            return html(StatusCode::FORBIDDEN, self.message("Nothing was opened", why, "/"));
-        };
-        let mut answer = elsewhere("/");
-        answer.headers_mut().insert(SET_COOKIE, cookie);
-        answer
-    }
-
-    /// A cluster's page.
-    fn cluster(&self, view: &View, number: &str, stamp: Option<&Stamp>) -> Answer {
-        let said = (!number.is_empty()).then(|| self.once.said(number).unwrap_or_else(|| FORGOTTEN.to_owned()));
-        let page = self.scene(view, |scene| page::cluster(&Scene { stamp, said: said.as_deref(), ..scene }));
-        match page {
-            Some(page) => html(StatusCode::OK, page),
-            None => self.missing(),
+    fn age(&self) -> PageAge {
+        let (loop_lag, now) = (self.hub.loop_lag(), self.hub.clock().now());
+        PageAge {
+            as_of_ms: now.wall.before(loop_lag).0,
+            loop_lag,
+            monotonic: now.mono,
+            simulated: self.hub.settings().simulated,
         }
     }
 
-    /// The page with a node's log lines.
-    async fn logs(self: &Arc<Self>, cluster: String, node: String, grep: String) -> Answer {
-        let site = Arc::clone(self);
-        let page = move || {
-            let settled = site.hub.settled();
-            let watched = settled.watched.iter().find(|watched| watched.name == cluster)?;
-            page::logs::page(&site.journal, (watched, &node), &grep, (&site.tabs(), site.age()))
-        };
-        self.workers.run(page).await.flatten().map_or_else(|| self.missing(), |page| html(StatusCode::OK, page))
+    fn message_page(&self, title: &str, text: &str, back: &str) -> String {
+        page::message(title, text, back, self.hub.settings().simulated)
     }
 
-    /// The current content of an open page; none if there is no such cluster.
-    pub(super) async fn parts(self: Arc<Self>, view: View) -> Option<Parts> {
+    /// A one-line plain-text error, for requests that do not come from the dashboard's pages.
+    fn plain_error(&self, status: StatusCode, message: &str) -> HttpResponse {
+        let prefix = if self.hub.settings().simulated { "MODEL: " } else { "" };
+        text_response(status, TEXT, format!("{prefix}{message}\n"))
+    }
+
+    fn not_found(&self) -> HttpResponse {
+        html_response(
+            StatusCode::NOT_FOUND,
+            self.message_page("Not here", "There is no such page, or no such cluster.", "/"),
+        )
+    }
+
+    /// Exchanges a `defib dashboard` link for a session cookie.
+    fn redeem_login_link(&self, key: &str) -> HttpResponse {
+        let Some(cookie) = self.logins.redeem(key).and_then(|cookie| HeaderValue::from_str(&cookie).ok()) else {
+            let message =
+                "This link was followed before, or is older than five minutes: `defib dashboard` prints a new one.";
+            return html_response(StatusCode::FORBIDDEN, self.message_page("Nothing was opened", message, "/"));
+        };
+        let mut response = redirect("/");
+        response.headers_mut().insert(SET_COOKIE, cookie);
+        response
+    }
+
+    fn cluster_page(&self, view: &PageView, nonce: &str, token: Option<&FormToken>) -> HttpResponse {
+        let flash = (!nonce.is_empty())
+            .then(|| self.submissions.result(nonce).unwrap_or_else(|| RESULT_EXPIRED_TEXT.to_owned()));
+        let page = self.with_page_context(view, |ctx| {
+            page::render_cluster(&PageContext { form_token: token, flash: flash.as_deref(), ..ctx })
+        });
+        match page {
+            Some(page) => html_response(StatusCode::OK, page),
+            None => self.not_found(),
+        }
+    }
+
+    async fn logs_page(self: &Arc<Self>, cluster: String, node: String, grep: String) -> HttpResponse {
+        let site = Arc::clone(self);
+        let page = move || {
+            let config = site.hub.settings();
+            let watched = config.clusters.iter().find(|watched| watched.name == cluster)?;
+            page::logs::page(&site.journal, (watched, &node), &grep, (&site.tabs(), site.age()))
+        };
+        self.workers
+            .run(page)
+            .await
+            .flatten()
+            .map_or_else(|| self.not_found(), |page| html_response(StatusCode::OK, page))
+    }
+
+    /// Renders the current content of a live page. `None` if there is no such cluster.
+    pub(super) async fn page_update(self: Arc<Self>, view: PageView) -> Option<PageUpdate> {
         let site = Arc::clone(&self);
         let parts = move || match view.cluster.is_empty() {
-            true => Some(page::all(&site.tabs(), &site.days(), site.age())),
-            false => site.scene(&view, |scene| page::parts(&Scene { live: true, ..scene })),
+            true => Some(page::all(&site.tabs(), &site.uptime_days(), site.age())),
+            false => site.with_page_context(&view, |ctx| page::cluster_update(&PageContext { live: true, ..ctx })),
         };
         self.workers.run(parts).await.flatten()
     }
 
-    /// Passes everything that is known of a cluster to `show`; none if there is no such cluster. It reads the journal,
-    /// so it must not run on the thread that answers.
-    fn scene<T>(&self, view: &View, show: impl FnOnce(Scene<'_>) -> T) -> Option<T> {
-        let settled = self.hub.settled();
-        let watched = settled.watched.iter().find(|watched| watched.name == view.cluster)?;
-        let rows = self.rows(&watched.name, view.window);
+    /// Builds a cluster's page context and passes it to `render`. `None` if there is no such cluster. Reads the
+    /// journal, so it must not run on the server thread.
+    fn with_page_context<T>(&self, view: &PageView, render: impl FnOnce(PageContext<'_>) -> T) -> Option<T> {
+        let config = self.hub.settings();
+        let watched = config.clusters.iter().find(|watched| watched.name == view.cluster)?;
+        let rows = self.read_rows(&watched.name, view.window);
         let (strips, records) = match &rows {
             Ok((strips, records)) => (Ok(strips.as_slice()), records.as_slice()),
-            Err(why) => (Err(why.as_str()), &[][..]),
+            Err(message) => (Err(message.as_str()), &[][..]),
         };
         let state = self.hub.state(watched);
         // If the journal cannot be read, the strips say why.
-        let calm = matches!(state.headline.state, Level::Well | Level::Risk);
-        let quiet = calm.then(|| self.quiet(watched, &settled).ok()).flatten();
-        let link = |node: &str| page::logs::link(&self.journal, &watched.name, node);
+        let is_usable = matches!(state.headline.state, HealthLevel::Healthy | HealthLevel::Risk);
+        let history = is_usable.then(|| self.uptime_history(watched, &config).ok()).flatten();
+        let link = |node: &str| page::logs::log_link(&self.journal, &watched.name, node);
         let logs: Vec<_> = watched.nodes.iter().filter_map(|node| Some((node, link(node)?))).collect();
-        Some(show(Scene {
+        Some(render(PageContext {
             watched,
             state: &state,
-            quiet: quiet.as_ref(),
-            mode: settled.mode,
+            history: history.as_ref(),
+            mode: config.mode,
             age: self.age(),
             window: view.window,
-            strips,
+            strip_rows: strips,
             records,
             logs: &logs,
             tabs: &self.tabs(),
-            acts: view.acts,
+            can_act: view.can_act,
             live: false,
-            stamp: None,
-            said: None,
+            form_token: None,
+            flash: None,
         }))
     }
 
-    /// The fields for the forms of one page; none for a browser that may only read.
-    fn stamp(&self, headers: &HeaderMap) -> Option<Stamp> {
-        self.door.visitor(headers)?;
-        Some(Stamp { token: self.guard.token().to_owned(), number: guard::random()? })
+    /// Returns the token for one page's forms. `None` for a read-only browser.
+    fn form_token(&self, headers: &HeaderMap) -> Option<FormToken> {
+        self.logins.session_user(headers)?;
+        Some(FormToken { csrf_token: self.guard.token().to_owned(), nonce: guard::random_token()? })
     }
 
-    /// What a recovery would do. The loop judges the preview like a real recovery.
-    async fn review(&self, name: &str, query: &Form, headers: &HeaderMap) -> Answer {
-        let settled = self.hub.settled();
-        let Some(watched) = settled.watched.iter().find(|watched| watched.name == name) else { return self.missing() };
-        let stamp = self.stamp(headers);
-        let wish = act::Wish::of(query);
-        let Wish { waive_for, pass_limits } = wish;
-        let wanted = RecoveryRequest { cluster: name.to_owned(), waive_for, pass_limits, ..RecoveryRequest::default() };
-        let asked = self.hub.ask(act::BY.to_owned(), OperatorAction::Preview(wanted)).await;
-        let preview = match &asked {
+    /// Shows what a recovery would do. The main loop evaluates the preview like a real recovery.
+    async fn recovery_page(&self, name: &str, query: &FormData, headers: &HeaderMap) -> HttpResponse {
+        let config = self.hub.settings();
+        let Some(watched) = config.clusters.iter().find(|watched| watched.name == name) else {
+            return self.not_found();
+        };
+        let token = self.form_token(headers);
+        let options = forms::RecoverOptions::from_form(query);
+        let RecoverOptions { waive_for, pass_limits } = options;
+        let request =
+            RecoveryRequest { cluster: name.to_owned(), waive_for, pass_limits, ..RecoveryRequest::default() };
+        let result = self.hub.request(forms::USER_SUFFIX.to_owned(), OperatorAction::Preview(request)).await;
+        let preview = match &result {
             Ok(CommandReply::Preview(preview)) => Ok(preview),
-            Ok(other) => Err(act::text_of(other)),
+            Ok(reply) => Err(forms::reply_text(reply)),
             Err(error) => Err(error.to_string()),
         };
         let (_, status) = self.hub.latest(name);
         let (tabs, age) = (self.tabs(), self.age());
         let preview = preview.as_ref().map(|preview| *preview).map_err(String::as_str);
-        html(
+        html_response(
             StatusCode::OK,
-            page::review((watched, &*settled), (&tabs, age), status.as_deref(), (preview, wish), stamp.as_ref()),
+            page::review((watched, &*config), (&tabs, age), status.as_deref(), (preview, options), token.as_ref()),
         )
     }
 
-    /// Carries out a submitted form.
-    async fn posted(&self, path: &str, headers: &HeaderMap, body: Incoming) -> Answer {
-        let parts = path.split('/').map(plain).collect::<Vec<_>>();
-        let ["", "clusters", name, what] = parts.iter().map(String::as_str).collect::<Vec<_>>()[..] else {
-            return self.missing();
+    /// Validates and executes a submitted form.
+    async fn handle_post(&self, path: &str, headers: &HeaderMap, body: Incoming) -> HttpResponse {
+        let parts = path.split('/').map(url_decode).collect::<Vec<_>>();
+        let ["", "clusters", name, action] = parts.iter().map(String::as_str).collect::<Vec<_>>()[..] else {
+            return self.not_found();
         };
-        let back = format!("/clusters/{}", in_address(name));
-        let refused = |status, why: String| html(status, self.message("Nothing was done", &why, &back));
-        let read = tokio::time::timeout(FORM_WITHIN, Limited::new(body, guard::FORM_MAX).collect()).await;
+        let back = format!("/clusters/{}", url_encode(name));
+        let reject =
+            |status, message: String| html_response(status, self.message_page("Nothing was done", &message, &back));
+        let read = tokio::time::timeout(FORM_TIMEOUT, Limited::new(body, guard::MAX_FORM_BYTES).collect()).await;
         let Ok(Ok(bytes)) = read else {
-            return refused(StatusCode::BAD_REQUEST, "the form is too large, or came too slowly".to_owned());
+            return reject(StatusCode::BAD_REQUEST, "the form is too large, or came too slowly".to_owned());
         };
-        let form = Form::read(&String::from_utf8_lossy(&bytes.to_bytes()));
-        let visitor = self.door.visitor(headers).ok_or(Refusal::Looks);
-        let by = match self.guard.trusted(headers, &form).and(visitor) {
-            Ok(by) => format!("{by} {}", act::BY),
-            Err(refusal) => return refused(StatusCode::FORBIDDEN, refusal.to_string()),
+        let form = FormData::parse(&String::from_utf8_lossy(&bytes.to_bytes()));
+        let session_user = self.logins.session_user(headers).ok_or(RequestError::NotLoggedIn);
+        let user = match self.guard.check_csrf(headers, &form).and(session_user) {
+            Ok(user) => format!("{user} {}", forms::USER_SUFFIX),
+            Err(error) => return reject(StatusCode::FORBIDDEN, error.to_string()),
         };
-        if !self.hub.settled().watched.iter().any(|watched| watched.name == name) {
-            return self.missing();
+        if !self.hub.settings().clusters.iter().any(|watched| watched.name == name) {
+            return self.not_found();
         }
-        let ask = match act::meant(what, name, &form) {
-            Ok(ask) => ask,
-            Err(why) if what == "recover" => {
-                let review = format!("{back}/recover{}", Wish::of(&form).query());
-                return html(StatusCode::UNPROCESSABLE_ENTITY, self.message("Nothing was done", &why, &review));
+        let command = match forms::parse_command(action, name, &form) {
+            Ok(command) => command,
+            Err(message) if action == "recover" => {
+                let review = format!("{back}/recover{}", RecoverOptions::from_form(&form).query_string());
+                return html_response(
+                    StatusCode::UNPROCESSABLE_ENTITY,
+                    self.message_page("Nothing was done", &message, &review),
+                );
             }
-            Err(why) => return refused(StatusCode::UNPROCESSABLE_ENTITY, why),
+            Err(message) => return reject(StatusCode::UNPROCESSABLE_ENTITY, message),
         };
-        let number = form.get("number");
-        if number.is_empty() || number.len() > NUMBER_MAX {
-            return refused(StatusCode::UNPROCESSABLE_ENTITY, "the form has no number: reload the page".to_owned());
+        let nonce = form.get("number");
+        if nonce.is_empty() || nonce.len() > MAX_NONCE_BYTES {
+            return reject(StatusCode::UNPROCESSABLE_ENTITY, "the form has no number: reload the page".to_owned());
         }
-        if self.once.take(number) {
-            let said = match self.hub.ask(by, ask).await {
-                Ok(reply) => act::text_of(&reply),
+        if self.submissions.claim(nonce) {
+            let flash = match self.hub.request(user, command).await {
+                Ok(reply) => forms::reply_text(&reply),
                 Err(error) => error.to_string(),
             };
-            self.once.answer(number, &said);
+            self.submissions.set_result(nonce, &flash);
         }
-        elsewhere(&format!("{back}?said={}", in_address(number)))
+        redirect(&format!("{back}?said={}", url_encode(nonce)))
     }
 
     /// The rows for the strips and the timeline, and no others.
-    fn rows(&self, cluster: &str, window: Window) -> Rows {
+    fn read_rows(&self, cluster: &str, window: TimeWindow) -> PageRows {
         let since_ms = self.hub.clock().now().wall.0.saturating_sub(window.millis());
         let reader = JournalReader::open(&self.journal).map_err(|error| error.to_string())?;
-        let wanted = RecordFilter { cluster: Some(cluster), include_process_records: true, ..RecordFilter::default() };
+        let filter = RecordFilter { cluster: Some(cluster), include_process_records: true, ..RecordFilter::default() };
         let read = |limit, wanted| reader.query_records(limit, &wanted).map_err(|error| error.to_string());
-        let since = Some((since_ms, history::STATES));
-        let strips = read(ROWS_MAX, RecordFilter { kinds: &history::KINDS, since, ..wanted })?.rows;
-        let records = read(RECORDS_MAX, RecordFilter { kinds: &TIMELINE, ..wanted })?.rows;
+        let since = Some((since_ms, history::STATE_KINDS));
+        let strips = read(MAX_STRIP_ROWS, RecordFilter { kinds: &history::RECORD_KINDS, since, ..filter })?.rows;
+        let records = read(MAX_TIMELINE_ROWS, RecordFilter { kinds: &TIMELINE_KINDS, ..filter })?.rows;
         Ok((strips, records))
     }
 
-    fn events(self: &Arc<Self>, view: View) -> Answer {
-        let Ok(place) = Arc::clone(&self.listeners).try_acquire_owned() else {
-            let said = format!("{} pages listen already; close one", events::LISTENERS_MAX);
-            return self.refused(StatusCode::SERVICE_UNAVAILABLE, &said);
+    fn event_stream(self: &Arc<Self>, view: PageView) -> HttpResponse {
+        let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
+            let message = format!("{} pages listen already; close one", events::MAX_STREAMS);
+            return self.plain_error(StatusCode::SERVICE_UNAVAILABLE, &message);
         };
-        let beats = Beats::start(Arc::clone(self), Arc::clone(&self.hub), view, place);
-        let mut answer = Response::new(beats.boxed());
-        answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-        answer
+        let stream = EventStream::start(Arc::clone(self), Arc::clone(&self.hub), view, permit);
+        let mut response = Response::new(stream.boxed());
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+        response
     }
 }
 
-/// A redirect to another page, by GET.
-fn elsewhere(address: &str) -> Answer {
-    let mut answer = text(StatusCode::SEE_OTHER, "text/plain", "");
+/// A `303 See Other` redirect.
+fn redirect(address: &str) -> HttpResponse {
+    let mut response = text_response(StatusCode::SEE_OTHER, "text/plain", "");
     if let Ok(address) = HeaderValue::from_str(address) {
-        answer.headers_mut().insert(LOCATION, address);
+        response.headers_mut().insert(LOCATION, address);
     }
-    answer
+    response
 }
 
-fn html(status: StatusCode, body: String) -> Answer {
-    text(status, HTML, body)
+fn html_response(status: StatusCode, body: String) -> HttpResponse {
+    text_response(status, HTML, body)
 }

@@ -13,7 +13,7 @@ fn tell(stage: &Stage, notice: &NoticeBody) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     for to in &config.receivers {
         runtime
-            .block_on(defib::notify::tell(to, notice, now()))
+            .block_on(defib::notify::send_notification(to, notice, now()))
             .unwrap_or_else(|error| panic!("{}: {error:?}", to.name));
     }
 }

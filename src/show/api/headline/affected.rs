@@ -1,4 +1,4 @@
-//! Who is affected, in one sentence. It decides whether somebody is woken, so it begins with the applications.
+//! Describes the impact in one sentence. It decides whether someone is paged, so it starts with the applications.
 
 use std::collections::BTreeSet;
 
@@ -8,32 +8,32 @@ use defib_engine::finding::{NodeLoss, Severity, StackLayer};
 use defib_engine::status::{ClusterStatus, OutagePeriod};
 use defib_engine::time::HumanDuration;
 
-use crate::api::level::{self, Level};
+use crate::api::level::{self, HealthLevel};
 
-/// The sentence if defib cannot judge the cluster.
-pub(crate) const NOT_KNOWN: &str = "Not known: defib cannot see whether the cluster works.";
+/// The sentence used if defib cannot evaluate the cluster.
+pub(crate) const IMPACT_UNKNOWN: &str = "Not known: defib cannot see whether the cluster works.";
 
 /// The findings about workers, the worst first, and what happens to the pods there.
-const WORKERS: [(&str, &str); 3] = [
+const WORKER_IMPACTS: [(&str, &str); 3] = [
     ("nodes-lost", "Pods on the lost nodes get no traffic"),
     ("workers-memory-short", "Pods on the workers that are out of memory get killed"),
     ("nodes-flapping", "Pods on the nodes that flap lose their traffic at times"),
 ];
 
-/// None: nothing is wrong.
-pub(super) fn affected(state: Level, status: &ClusterStatus) -> Option<String> {
+/// Returns `None` if the cluster is healthy.
+pub(super) fn describe_impact(state: HealthLevel, status: &ClusterStatus) -> Option<String> {
     match state {
-        Level::Well => return None,
-        Level::Unknown => return Some(NOT_KNOWN.to_owned()),
-        Level::Risk | Level::Degraded | Level::Outage => {}
+        HealthLevel::Healthy => return None,
+        HealthLevel::Unknown => return Some(IMPACT_UNKNOWN.to_owned()),
+        HealthLevel::Risk | HealthLevel::Degraded | HealthLevel::Outage => {}
     }
     let open: Vec<&DiagnosisRule> =
-        status.present_findings().filter_map(|one| diagnosis::find_rule(one.key.rule)).collect();
-    Some(match (pods(status, &open), control_plane(status, &open)) {
+        status.present_findings().filter_map(|finding| diagnosis::find_rule(finding.key.rule)).collect();
+    Some(match (pod_impact(status, &open), control_plane_impact(status, &open)) {
         (None, None) => format!("Nobody now: applications run, and kubectl works.{}", last_outage(status)),
-        (None, Some(fails)) => format!("Running pods go on, but {fails}."),
+        (None, Some(failure)) => format!("Running pods go on, but {failure}."),
         (Some(pods), None) => format!("{pods}; other pods go on, and kubectl works."),
-        (Some(pods), Some(fails)) => format!("{pods}; {fails}."),
+        (Some(pods), Some(failure)) => format!("{pods}; {failure}."),
     })
 }
 
@@ -43,51 +43,51 @@ fn last_outage(status: &ClusterStatus) -> String {
     format!(" The outage lasted {}, until {}.", HumanDuration(ended.since(began)), wall_clock::format_time(ended.0))
 }
 
-fn stops(open: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
+fn has_impact(open: &[&DiagnosisRule], wanted: OutageImpact) -> bool {
     open.iter().any(|rule| rule.outage_impact().is_some_and(|(impact, _)| impact == wanted))
 }
 
-/// The applications that are hit; none: running pods go on.
-fn pods(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String> {
-    if stops(open, OutageImpact::NodesNotReady) {
+/// Describes the affected applications, or returns `None` if running pods are unaffected.
+fn pod_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<String> {
+    if has_impact(open, OutageImpact::NodesNotReady) {
         return Some("Applications fail: pods on the NotReady nodes get no traffic".to_owned());
     }
-    // A finding about workers that comes and goes still says that their pods suffer.
-    let workers = WORKERS.iter().find(|(rule, _)| status.findings.iter().any(|one| one.key.rule == *rule));
+    // A flapping worker finding still means that pods are affected.
+    let workers =
+        WORKER_IMPACTS.iter().find(|(rule, _)| status.findings.iter().any(|finding| finding.key.rule == *rule));
     workers.map(|(_, pods)| (*pods).to_owned()).or_else(|| {
         // Small clusters run applications on their control-plane nodes. In an outage, the outage matters more.
         let is_machine = |layer| matches!(layer, StackLayer::Host | StackLayer::Machine);
-        let lost = status.present_findings().filter(|one| one.class.is_failure() && is_machine(one.layer));
-        let nodes: BTreeSet<&str> = lost.filter_map(|one| one.key.subject.node()).map(String::as_str).collect();
-        let matters = !nodes.is_empty() && control_plane(status, open).is_none();
-        matters.then(|| format!("Only pods on {}, if any", Vec::from_iter(nodes).join(", ")))
+        let lost = status.present_findings().filter(|finding| finding.class.is_failure() && is_machine(finding.layer));
+        let nodes: BTreeSet<&str> = lost.filter_map(|finding| finding.key.subject.node()).map(String::as_str).collect();
+        let is_relevant = !nodes.is_empty() && control_plane_impact(status, open).is_none();
+        is_relevant.then(|| format!("Only pods on {}, if any", Vec::from_iter(nodes).join(", ")))
     })
 }
 
-/// What the control plane does not do for people; none: it does everything.
-fn control_plane(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<&'static str> {
-    let stops = |impact| stops(open, impact);
+/// Describes what the control plane fails to do, or returns `None` if it fully works.
+fn control_plane_impact(status: &ClusterStatus, open: &[&DiagnosisRule]) -> Option<&'static str> {
+    let has = |impact| has_impact(open, impact);
     // Without quorum etcd serves no reads either.
     let no_quorum = open.iter().any(|rule| rule.component == Component::EtcdQuorum && rule.class == Severity::Outage);
-    let no_vip = stops(OutageImpact::VipUnreachable) || stops(OutageImpact::VipUnusable);
-    let no_api = level::no_api(status) || stops(OutageImpact::NoAccess) || stops(OutageImpact::NoApiServer);
-    let halted =
-        stops(OutageImpact::NoWrites) || stops(OutageImpact::NoControllers) || stops(OutageImpact::NoScheduling);
+    let no_vip = has(OutageImpact::VipUnreachable) || has(OutageImpact::VipUnusable);
+    let no_api = level::all_apiservers_down(status) || has(OutageImpact::NoAccess) || has(OutageImpact::NoApiServer);
+    let halted = has(OutageImpact::NoWrites) || has(OutageImpact::NoControllers) || has(OutageImpact::NoScheduling);
     let fails_requests = |class| matches!(class, Severity::Outage | Severity::Degraded(NodeLoss::Api));
-    let mut passing = status.flapping_absent.iter().filter_map(|key| diagnosis::find_rule(key.rule));
+    let mut flapping = status.flapping_absent.iter().filter_map(|key| diagnosis::find_rule(key.rule));
     Some(if no_api || no_quorum || no_vip && halted {
         "nothing new starts, what fails is not replaced, and kubectl does not work"
-    } else if stops(OutageImpact::NoWrites) {
+    } else if has(OutageImpact::NoWrites) {
         "nothing new starts, what fails is not replaced, and kubectl cannot change anything"
     } else if no_vip {
         "whatever uses the VIP cannot reach the API: kubectl, and perhaps the kubelets"
-    } else if stops(OutageImpact::NoControllers) {
+    } else if has(OutageImpact::NoControllers) {
         "lost pods are not replaced, and nothing is rolled out or scaled; kubectl works"
-    } else if stops(OutageImpact::NoScheduling) {
+    } else if has(OutageImpact::NoScheduling) {
         "new pods stay Pending, also those that replace lost ones; kubectl works"
-    } else if stops(OutageImpact::NodesNotReady) {
+    } else if has(OutageImpact::NodesNotReady) {
         "the API works"
-    } else if status.recent_outages > 1 || passing.any(|rule| fails_requests(rule.class)) {
+    } else if status.recent_outages > 1 || flapping.any(|rule| fails_requests(rule.class)) {
         "deployments and kubectl may fail at times"
     } else if open.iter().any(|rule| rule.has_tag(RuleTag::BypassVip)) {
         "clients cannot reach the VIP from defib's host, and perhaps from others"

@@ -1,4 +1,4 @@
-//! The cause in a sentence, how sure defib is of it, and what would decide it.
+//! Describes the root cause, defib's confidence in it, and how to confirm it.
 
 use std::time::Duration;
 
@@ -9,95 +9,97 @@ use defib_engine::reason::UnknownReason;
 use defib_engine::status::{ClusterStatus, Finding, UnknownCondition};
 use defib_engine::time::HumanDuration;
 
-use super::{is_about_workers, ranked_risks, title};
-use crate::api::level::{self, Level};
+use super::{finding_title, is_about_workers, ranked_risks};
+use crate::api::level::{self, HealthLevel};
 
-/// What stands between a cause and what would decide it.
-pub(crate) const TO_FIND_OUT: &str = ". To find out more, ";
+/// The separator between a cause and the hint on how to confirm it.
+pub(crate) const HINT_SEPARATOR: &str = ". To find out more, ";
 
-/// How sure defib is that the root is the cause.
+/// Confidence that the root finding is the cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Sure {
-    /// The root is seen now, and names its own reason.
+pub enum CauseConfidence {
+    /// The root finding is present now and states its own reason.
     Certain,
-    /// The root explains the rest, and defib found nothing beneath it. Or it has ended, and its effects last.
+    /// The root finding explains the others and no deeper cause was found, or it has cleared and its effects persist.
     Likely,
-    /// The root is only the symptom, or a fault that would explain it could not be checked.
+    /// The root finding is only a symptom, or a fault that would explain it could not be checked.
     Unsure,
 }
 
-impl Sure {
-    /// The word on every screen, in JSON and in the journal.
+impl CauseConfidence {
+    /// Returns the name used in all views, in JSON and in the journal.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
-            Sure::Certain => "certain",
-            Sure::Likely => "likely",
-            Sure::Unsure => "unsure",
+            CauseConfidence::Certain => "certain",
+            CauseConfidence::Likely => "likely",
+            CauseConfidence::Unsure => "unsure",
         }
     }
 
-    /// How sure defib is of the root of the worst incident; none: there is no incident.
+    /// Returns the confidence in the worst incident's root cause, or `None` if there is no incident.
     #[must_use]
-    pub fn of(status: &ClusterStatus) -> Option<Sure> {
-        status.root_cause().and_then(|_| cause(status)).map(|(_, sure)| sure)
+    pub fn from_status(status: &ClusterStatus) -> Option<CauseConfidence> {
+        status.root_cause().and_then(|_| describe_cause(status)).map(|(_, confidence)| confidence)
     }
 }
 
-/// The root of the worst incident in a sentence, with its evidence. Without an incident, the reason for the first risk.
-pub(super) fn cause(status: &ClusterStatus) -> Option<(String, Sure)> {
-    let Some(root) = status.root_cause() else { return of_risk(status) };
-    let (rule, seen) = (diagnosis::find_rule(root.rule)?, seen(status, root));
-    let doubt = doubt(status, root, rule);
-    // That no API server works is a symptom, too. One that has ended may have said why.
-    let all_apis = rule.component == Component::Apiserver
+/// Describes the worst incident's root cause with its evidence. Without an incident, gives the reason for the first
+/// risk.
+pub(super) fn describe_cause(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
+    let Some(root) = status.root_cause() else { return describe_risk(status) };
+    let (rule, description) = (diagnosis::find_rule(root.rule)?, describe_root(status, root));
+    let unchecked_hint = unchecked_cause_hint(status, root, rule);
+    // The failure of all API servers is a symptom too, unless one exited: it may have logged the reason.
+    let all_apiservers_down = rule.component == Component::Apiserver
         && rule.class.is_failure()
         && rule.failure_mode != FailureMode::Exited
-        && level::no_api(status);
-    if is_symptom(rule.name) || all_apis {
-        let how = doubt.unwrap_or_else(|| where_to_look(rule).to_owned());
-        return Some((format!("not known yet why {seen}{TO_FIND_OUT}{how}"), Sure::Unsure));
+        && level::all_apiservers_down(status);
+    if is_symptom(rule.name) || all_apiservers_down {
+        let hint = unchecked_hint.unwrap_or_else(|| symptom_hint(rule).to_owned());
+        return Some((format!("not known yet why {description}{HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure));
     }
-    let is_seen = status.present_findings().any(|one| one.key == *root && is_verified(status, one));
-    Some(match doubt {
-        Some(how) => (format!("{seen}{TO_FIND_OUT}{how}"), Sure::Unsure),
-        None if is_seen && rule.failure_mode == FailureMode::Invalid => (seen, Sure::Certain),
-        None => (seen, Sure::Likely),
+    let is_confirmed = status.present_findings().any(|finding| finding.key == *root && is_verified(status, finding));
+    Some(match unchecked_hint {
+        Some(hint) => (format!("{description}{HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure),
+        None if is_confirmed && rule.failure_mode == FailureMode::Invalid => (description, CauseConfidence::Certain),
+        None => (description, CauseConfidence::Likely),
     })
 }
 
-/// Without an incident: what defib has seen of the first risk, whose steps follow. The first line names the risk, so
-/// its title is no reason.
-fn of_risk(status: &ClusterStatus) -> Option<(String, Sure)> {
+/// Describes the evidence for the first risk, which the steps refer to. The headline already names the risk, so the
+/// title is not repeated as the reason.
+fn describe_risk(status: &ClusterStatus) -> Option<(String, CauseConfidence)> {
     let first = *ranked_risks(status).first()?;
     let rule = diagnosis::find_rule(first.key.rule)?;
-    let is_named = Level::of(status) == Level::Risk;
-    if !is_named && !is_about_workers(rule) && !rule.has_tag(RuleTag::HidesState) {
-        // Any other risk does not explain why defib cannot judge the cluster.
+    let in_headline = HealthLevel::from_status(status) == HealthLevel::Risk;
+    if !in_headline && !is_about_workers(rule) && !rule.has_tag(RuleTag::HidesState) {
+        // No other risk explains why defib cannot evaluate the cluster.
         return None;
     }
-    let (title, evidence) = (title(&[&first.key]), first.evidence(status.now));
-    let others = status.findings.iter().any(|one| one.key.rule == rule.name && one.key != first.key);
-    let seen = match first.key.subject.node() {
+    let (title, evidence) = (finding_title(&[&first.key]), first.evidence(status.now));
+    let on_other_nodes =
+        status.findings.iter().any(|finding| finding.key.rule == rule.name && finding.key != first.key);
+    let description = match first.key.subject.node() {
         _ if evidence.is_empty() => title,
-        _ if !is_named => format!("{title}: {evidence}"),
-        Some(node) if others => format!("{node}: {evidence}"),
+        _ if !in_headline => format!("{title}: {evidence}"),
+        Some(node) if on_other_nodes => format!("{node}: {evidence}"),
         _ => evidence.into_owned(),
     };
-    Some(match what_decides(rule) {
-        Some(how) => (format!("not known yet: {seen}{TO_FIND_OUT}{how}"), Sure::Unsure),
-        None if is_named && is_verified(status, first) => (seen, Sure::Certain),
-        None => (seen, Sure::Likely),
+    Some(match risk_hint(rule) {
+        Some(hint) => (format!("not known yet: {description}{HINT_SEPARATOR}{hint}"), CauseConfidence::Unsure),
+        None if in_headline && is_verified(status, first) => (description, CauseConfidence::Certain),
+        None => (description, CauseConfidence::Likely),
     })
 }
 
-/// defib sees the finding now, by its own probes.
+/// Returns whether defib's own probes currently confirm the finding.
 fn is_verified(status: &ClusterStatus, finding: &Finding) -> bool {
     finding.last_seen.is_none() && !status.unverified.contains(&finding.key)
 }
 
-/// What shows the cause of a risk that is only a symptom; none: its evidence is its reason.
-fn what_decides(rule: &DiagnosisRule) -> Option<&'static str> {
+/// Returns how to find the cause of a risk that is only a symptom, or `None` if its evidence is its reason.
+fn risk_hint(rule: &DiagnosisRule) -> Option<&'static str> {
     Some(match (rule.component, rule.failure_mode) {
         (Component::Leases, FailureMode::SymptomOnly) => "read the kubelet's log there",
         (Component::Machine, FailureMode::SymptomOnly | FailureMode::Exhausted) => {
@@ -114,20 +116,20 @@ fn what_decides(rule: &DiagnosisRule) -> Option<&'static str> {
     })
 }
 
-/// Whether this finding only says what the state of the cluster says. As a root it explains nothing.
+/// Returns whether the finding only restates the cluster's state, so that it explains nothing as a root cause.
 pub(crate) fn is_symptom(finding: &str) -> bool {
-    let says_the_state =
+    let restates_state =
         |rule: &DiagnosisRule| rule.class == Severity::Outage || rule.component == Component::ObserverNetwork;
-    diagnosis::find_rule(finding).is_some_and(|rule| says_the_state(rule) && rule.failure_mode != FailureMode::Invalid)
+    diagnosis::find_rule(finding).is_some_and(|rule| restates_state(rule) && rule.failure_mode != FailureMode::Invalid)
 }
 
-fn impact(finding: &str) -> Option<OutageImpact> {
+fn impact_of(finding: &str) -> Option<OutageImpact> {
     Some(diagnosis::find_rule(finding)?.outage_impact()?.0)
 }
 
-/// What shows the cause of a symptom if defib has checked all that it can. The steps have the commands.
-fn where_to_look(rule: &DiagnosisRule) -> &'static str {
-    match impact(rule.name) {
+/// Returns how to find a symptom's cause once defib has checked all that it can. The commands are in the steps.
+fn symptom_hint(rule: &DiagnosisRule) -> &'static str {
+    match impact_of(rule.name) {
         Some(OutageImpact::VipUnreachable) => "see whether a node holds the VIP",
         Some(OutageImpact::VipUnusable) => "read the log of what answers at the VIP",
         Some(OutageImpact::NoWrites) => "read etcd's log: its members are slow, or do not reach each other",
@@ -142,30 +144,35 @@ fn where_to_look(rule: &DiagnosisRule) -> &'static str {
     }
 }
 
-/// How to check the nearest finding that could explain the root and is unknown; none: there is no such finding.
-fn doubt(status: &ClusterStatus, root: &FindingKey, rule: &DiagnosisRule) -> Option<String> {
-    let here =
-        |one: &&UnknownCondition| one.key.subject.node().zip(root.subject.node()).is_none_or(|(one, root)| one == root);
-    let could_explain = |one: &'_ UnknownCondition| {
-        let cause = diagnosis::find_rule(one.key.rule).filter(|cause| cause.component != Component::ObserverNetwork)?;
-        map::causal_link(cause, rule)?;
-        Some((!is_early(&one.reason), std::cmp::Reverse(cause.component), how_to_check(one, cause)?))
+/// Returns how to check the nearest unknown finding that could explain the root cause, if there is one.
+fn unchecked_cause_hint(status: &ClusterStatus, root: &FindingKey, rule: &DiagnosisRule) -> Option<String> {
+    let in_scope = |unknown: &&UnknownCondition| {
+        unknown.key.subject.node().zip(root.subject.node()).is_none_or(|(unknown, root)| unknown == root)
     };
-    status.unknown.iter().filter(here).filter_map(could_explain).min().map(|(.., how)| how)
+    let could_explain = |unknown: &'_ UnknownCondition| {
+        let cause =
+            diagnosis::find_rule(unknown.key.rule).filter(|cause| cause.component != Component::ObserverNetwork)?;
+        map::causal_link(cause, rule)?;
+        Some((!is_early(&unknown.reason), std::cmp::Reverse(cause.component), how_to_check(unknown, cause)?))
+    };
+    status.unknown.iter().filter(in_scope).filter_map(could_explain).min().map(|(.., hint)| hint)
 }
 
-/// None: a weakness that is not checked casts no doubt, nor does a probe that fails because of the root itself.
-fn how_to_check(one: &UnknownCondition, rule: &DiagnosisRule) -> Option<String> {
-    let part = rule.component.spec().name;
-    Some(match bare(&one.reason) {
-        UnknownReason::Pending(_) => format!("wait some seconds: defib begins to see that {}", title(&[&one.key])),
-        _ if !one.class.is_failure() => return None,
+/// Returns `None` for an unchecked risk and for a probe that fails because of the root cause. Neither lowers the
+/// confidence.
+fn how_to_check(unknown: &UnknownCondition, rule: &DiagnosisRule) -> Option<String> {
+    let component = rule.component.spec().name;
+    Some(match innermost_reason(&unknown.reason) {
+        UnknownReason::Pending(_) => {
+            format!("wait some seconds: defib begins to see that {}", finding_title(&[&unknown.key]))
+        }
+        _ if !unknown.class.is_failure() => return None,
         // Other machines than those of Talos have no such credential.
         UnknownReason::NotConfigured(probe) if probe.spec().requires == ProbeRequirement::Talos => {
-            format!("look on the node: without `talos` in defib.yaml, defib cannot check {part}")
+            format!("look on the node: without `talos` in defib.yaml, defib cannot check {component}")
         }
         UnknownReason::NotConfigured(probe) => {
-            format!("add {} to defib.yaml: then defib can check {part}", probe.config_keys()?)
+            format!("add {} to defib.yaml: then defib can check {component}", probe.config_keys()?)
         }
         UnknownReason::ObserverSide { probe, .. } => {
             format!("repair defib's access to {}: `defib check` shows what fails", probe.noun())
@@ -174,22 +181,23 @@ fn how_to_check(one: &UnknownCondition, rule: &DiagnosisRule) -> Option<String> 
     })
 }
 
-/// The condition is seen, but has not lasted long enough to count.
-pub(crate) fn is_early(why: &UnknownReason) -> bool {
-    matches!(bare(why), UnknownReason::Pending(_))
+/// Returns whether the condition is observed but has not lasted long enough to count.
+pub(crate) fn is_early(reason: &UnknownReason) -> bool {
+    matches!(innermost_reason(reason), UnknownReason::Pending(_))
 }
 
-fn bare(why: &UnknownReason) -> &UnknownReason {
-    if let UnknownReason::OnNode(_, why) = why { bare(why) } else { why }
+fn innermost_reason(reason: &UnknownReason) -> &UnknownReason {
+    if let UnknownReason::OnNode(_, reason) = reason { innermost_reason(reason) } else { reason }
 }
 
-/// The root on every node that has it, with its evidence.
-fn seen(status: &ClusterStatus, root: &FindingKey) -> String {
-    let alike = status.findings.iter().filter(|one| one.key.rule == root.rule && one.explained_by.is_empty());
-    let mut alike: Vec<&FindingKey> = alike.map(|one| &one.key).collect();
-    let open = status.findings.iter().find(|one| one.key == *root);
+/// Describes the root cause on every node that has it, with its evidence.
+fn describe_root(status: &ClusterStatus, root: &FindingKey) -> String {
+    let keys =
+        status.findings.iter().filter(|finding| finding.key.rule == root.rule && finding.explained_by.is_empty());
+    let mut keys: Vec<&FindingKey> = keys.map(|finding| &finding.key).collect();
+    let open = status.findings.iter().find(|finding| finding.key == *root);
     // A cause also counts while it is absent, if it keeps returning or if its effects last.
-    let gone = match status.worst_incident().filter(|_| alike.is_empty() && open.is_none()) {
+    let absence_note = match status.worst_incident().filter(|_| keys.is_empty() && open.is_none()) {
         Some(incident) if incident.open_count > 1 => " again and again, but not now",
         Some(_) => ". That has ended, but its effects last",
         None => "",
@@ -201,29 +209,34 @@ fn seen(status: &ClusterStatus, root: &FindingKey) -> String {
             HumanDuration(shared.onset_window.max(Duration::from_secs(1)))
         )
     });
-    if alike.is_empty() {
-        alike.push(root);
+    if keys.is_empty() {
+        keys.push(root);
     }
-    // The figures belong to the root's node, which may not be the first in the list.
-    let whose = root.subject.node().filter(|_| alike.first() != Some(&root)).map(|node| format!("{node}: "));
-    let evidence = open.map(|one| one.evidence(status.now)).filter(|text| !text.is_empty());
-    let evidence = evidence.map(|text| format!(": {}{}{text}", kills(status, root), whose.unwrap_or_default()));
+    // The evidence is from the root cause's node, which may not be the first in the list.
+    let node_prefix = root.subject.node().filter(|_| keys.first() != Some(&root)).map(|node| format!("{node}: "));
+    let evidence = open.map(|finding| finding.evidence(status.now)).filter(|text| !text.is_empty());
+    let evidence =
+        evidence.map(|text| format!(": {}{}{text}", describe_oom_kills(status, root), node_prefix.unwrap_or_default()));
     let title = match status.route.ready.len() {
-        // The rule's title is the first sentence of the screen. What still works narrows the cause down.
-        ready @ 1.. if impact(root.rule) == Some(OutageImpact::VipUnreachable) => {
+        // The rule's title is already the first sentence. Saying what still works narrows down the cause.
+        ready @ 1.. if impact_of(root.rule) == Some(OutageImpact::VipUnreachable) => {
             format!("the VIP is dead while {ready} of {} API servers work", status.node_metrics.len())
         }
-        _ => title(&alike),
+        _ => finding_title(&keys),
     };
-    title + gone + &evidence.unwrap_or_default() + &shared.unwrap_or_default()
+    title + absence_note + &evidence.unwrap_or_default() + &shared.unwrap_or_default()
 }
 
-/// What a shortage of memory has done, to stand before its figures. A kill frees memory, so those look harmless.
-fn kills(status: &ClusterStatus, root: &FindingKey) -> String {
-    let is = |key: &FindingKey, part| diagnosis::find_rule(key.rule).is_some_and(|rule| rule.component == part);
-    let killed = status.findings.iter().map(|one| &one.key).filter(|key| is(key, Component::ApiMemory));
+/// Describes the OOM kills of a memory shortage. Precedes the metrics, which look harmless after a kill frees memory.
+fn describe_oom_kills(status: &ClusterStatus, root: &FindingKey) -> String {
+    let has_component =
+        |key: &FindingKey, component| diagnosis::find_rule(key.rule).is_some_and(|rule| rule.component == component);
+    let killed =
+        status.findings.iter().map(|finding| &finding.key).filter(|key| has_component(key, Component::ApiMemory));
     let nodes: Vec<&str> = killed.filter_map(|key| key.subject.node()).map(String::as_str).collect();
-    match is(root, Component::Memory) && root.subject.node().is_some_and(|own| nodes.contains(&own.as_str())) {
+    match has_component(root, Component::Memory)
+        && root.subject.node().is_some_and(|root_node| nodes.contains(&root_node.as_str()))
+    {
         true => format!("the kernel has killed the API server of {}; ", nodes.join(", ")),
         false => String::new(),
     }

@@ -1,4 +1,4 @@
-//! The first sentence about a cluster: what its state means for people who use it.
+//! The first sentence of the headline: what the cluster's state means for its users.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -9,45 +9,45 @@ use defib_engine::observation::{ProbeFailure, ProbeKind};
 use defib_engine::reason::UnknownReason;
 use defib_engine::status::{ClusterStatus, Finding, UnknownCondition};
 
-use super::{follows, ranked_risks, title};
-use crate::api::level::{self, Level};
-use crate::api::{About, grouped};
+use super::{finding_title, is_explained_by, ranked_risks};
+use crate::api::level::{self, HealthLevel};
+use crate::api::{TextContext, group_by_key};
 
-pub(super) fn sentence(about: About<'_>, state: Level, status: &ClusterStatus) -> String {
+pub(super) fn describe_state(context: TextContext<'_>, state: HealthLevel, status: &ClusterStatus) -> String {
     let unstable = match status.recent_outages {
-        many if many > 1 => format!(" There were {many} outages recently."),
-        _ if state != Level::Risk && !status.flapping_absent.is_empty() => {
+        count if count > 1 => format!(" There were {count} outages recently."),
+        _ if state != HealthLevel::Risk && !status.flapping_absent.is_empty() => {
             " Something failed again and again recently.".to_owned()
         }
         _ => String::new(),
     };
     match state {
-        Level::Well if status.recent_outages > 1 => format!("People can use the cluster.{unstable}"),
-        Level::Well => format!("Everything that is watched answers as it should.{}", not_monitored(status)),
-        Level::Unknown if status.self_isolated => {
+        HealthLevel::Healthy if status.recent_outages > 1 => format!("People can use the cluster.{unstable}"),
+        HealthLevel::Healthy => format!("Everything that is watched answers as it should.{}", monitoring_gaps(status)),
+        HealthLevel::Unknown if status.self_isolated => {
             "defib itself is cut off: nothing that it watches answers, nor does anything else.".to_owned()
         }
-        Level::Unknown => {
-            let untold = status.unknown.iter().filter(|one| one.class == Severity::Outage);
+        HealthLevel::Unknown => {
+            let unknown_outages = status.unknown.iter().filter(|unknown| unknown.class == Severity::Outage);
             // A probe that ran and failed says more than a probe that is not configured.
-            let why = untold.min_by_key(|one| one.reason.unconfigured_probe().is_some());
-            let why = why.map_or_else(String::new, |one| format!(": {}", one.reason));
-            format!("Whether people can use the cluster is not known{why}.")
+            let reason = unknown_outages.min_by_key(|unknown| unknown.reason.unconfigured_probe().is_some());
+            let reason = reason.map_or_else(String::new, |unknown| format!(": {}", unknown.reason));
+            format!("Whether people can use the cluster is not known{reason}.")
         }
-        Level::Risk => format!("People can use the cluster.{unstable} {}.", risks(status)),
-        Level::Degraded => {
-            let then = next_loss(status);
-            let ill = ill(status);
-            let ill = if ill.is_empty() { ill } else { format!(" Not well: {ill}.") };
-            let come_and_go = come_and_go(status);
-            format!("People can use the cluster.{unstable}{come_and_go}{then}{ill}")
+        HealthLevel::Risk => format!("People can use the cluster.{unstable} {}.", describe_risks(status)),
+        HealthLevel::Degraded => {
+            let redundancy = describe_redundancy(status);
+            let unhealthy = list_unhealthy(status);
+            let unhealthy = if unhealthy.is_empty() { unhealthy } else { format!(" Not well: {unhealthy}.") };
+            let flapping = list_flapping(status);
+            format!("People can use the cluster.{unstable}{flapping}{redundancy}{unhealthy}")
         }
-        Level::Outage => outage(about, status),
+        HealthLevel::Outage => describe_outage(context, status),
     }
 }
 
-/// What a healthy state does not cover.
-fn not_monitored(status: &ClusterStatus) -> String {
+/// Lists the monitoring gaps that qualify a healthy state.
+fn monitoring_gaps(status: &ClusterStatus) -> String {
     let is_too_large = |unknown: &UnknownCondition| {
         matches!(&unknown.reason, UnknownReason::Failed { probe: ProbeKind::Workers, failure: ProbeFailure::TooLarge })
     };
@@ -63,47 +63,51 @@ fn not_monitored(status: &ClusterStatus) -> String {
 }
 
 /// What one more failure would mean, as far as that is known.
-fn next_loss(status: &ClusterStatus) -> String {
-    let thin = status.findings.iter().any(|finding| finding.key.rule == "etcd-quorum-thin");
-    let of = status.node_metrics.len();
-    match level::apis_left(status) {
-        _ if thin => " The cluster fails if etcd loses one more member.".to_owned(),
-        _ if !status.present_findings().any(|finding| finding.class.is_failure()) || level::apis_unknown(status) => {
+fn describe_redundancy(status: &ClusterStatus) -> String {
+    let quorum_at_risk = status.findings.iter().any(|finding| finding.key.rule == "etcd-quorum-thin");
+    let total = status.node_metrics.len();
+    match level::working_apiserver_count(status) {
+        _ if quorum_at_risk => " The cluster fails if etcd loses one more member.".to_owned(),
+        _ if !status.present_findings().any(|finding| finding.class.is_failure())
+            || level::has_unknown_apiserver(status) =>
+        {
             String::new()
         }
-        Some(1) if of > 1 => match status.route.ready.as_slice() {
+        Some(1) if total > 1 => match status.route.ready.as_slice() {
             [only] => format!(" Only the API server of {only} works: do not restart {only}."),
             _ => " Only one API server works. If it fails, nobody can use the API.".to_owned(),
         },
-        Some(left) if left > 1 => {
-            let lost = level::apis_lost(status);
-            let work: Vec<&str> =
+        Some(remaining) if remaining > 1 => {
+            let lost = level::failed_apiservers(status);
+            let working: Vec<&str> =
                 status.node_metrics.keys().filter(|node| !lost.contains(node)).map(String::as_str).collect();
-            format!(" {left} of {of} API servers work: do not restart {}.", work.join(" or "))
+            format!(" {remaining} of {total} API servers work: do not restart {}.", working.join(" or "))
         }
         _ => " The cluster can bear fewer failures now.".to_owned(),
     }
 }
 
-/// What people notice first of all that they cannot do, and why. The reason is never an effect of that.
-fn outage(about: About<'_>, status: &ClusterStatus) -> String {
+/// Describes the impact that users notice first, and its reason. The reason is never an effect of that impact.
+fn describe_outage(context: TextContext<'_>, status: &ClusterStatus) -> String {
     let is_open = |rule: &&&DiagnosisRule| status.present_findings().any(|finding| finding.key.rule == rule.name);
-    // Of two reasons for one impact, the one that is further from the ground is nearer to what people see.
+    // Of two reasons for one impact, the higher component is closer to what users see.
     let mut open: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.iter().rev().filter(is_open).copied().collect();
     open.sort_by_key(|rule| Reverse(rule.component));
-    // That every node has lost its API server has no finding of its own.
-    let no_api = level::no_api(status).then_some(((OutageImpact::NoApiServer, ""), ""));
-    let mut stops: Vec<_> =
+    // The loss of all API servers has no finding of its own.
+    let no_api = level::all_apiservers_down(status).then_some(((OutageImpact::NoApiServer, ""), ""));
+    let mut impacts: Vec<_> =
         open.into_iter().filter_map(|rule| Some((rule.outage_impact()?, rule.name))).chain(no_api).collect();
-    stops.sort_by_key(|((impact, _), _)| *impact);
-    let Some(&((impact, _), noticed)) = stops.first() else { return sentences(status, Level::Outage).join("; ") + "." };
-    let is_noticed = |finding: &&Finding| match noticed {
+    impacts.sort_by_key(|((impact, _), _)| *impact);
+    let Some(&((impact, _), primary_rule)) = impacts.first() else {
+        return finding_titles(status, HealthLevel::Outage).join("; ") + ".";
+    };
+    let is_primary = |finding: &&Finding| match primary_rule {
         "" => finding.class == Severity::Degraded(NodeLoss::Api),
         rule => finding.key.rule == rule,
     };
     let is_cause =
-        |rule| status.present_findings().filter(is_noticed).any(|finding| follows(status, &finding.key, rule));
-    let vip = about.watched.endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
+        |rule| status.present_findings().filter(is_primary).any(|finding| is_explained_by(status, &finding.key, rule));
+    let vip = context.cluster.endpoint(status).unwrap_or_else(|| "the VIP".to_owned());
     let impact = match impact {
         OutageImpact::NoAccess => "Nobody can use the API",
         OutageImpact::VipUnreachable => &format!("The API cannot be reached at {vip}"),
@@ -114,49 +118,55 @@ fn outage(about: About<'_>, status: &ClusterStatus) -> String {
         OutageImpact::NoControllers => "Nothing is replaced or scaled",
         OutageImpact::NoScheduling => "No new pod finds a node",
     };
-    match stops.iter().find(|((_, why), rule)| !why.is_empty() && is_cause(rule)) {
-        Some(((_, why), _)) => format!("{impact}: {why}."),
+    match impacts.iter().find(|((_, reason), rule)| !reason.is_empty() && is_cause(rule)) {
+        Some(((_, reason), _)) => format!("{impact}: {reason}."),
         None => format!("{impact}."),
     }
 }
 
-/// The nodes that have lost something, and what the cluster as a whole has lost.
-fn ill(status: &ClusterStatus) -> String {
-    let lost = status.present_findings().filter(|finding| Level::of_rule(finding.key.rule) == Some(Level::Degraded));
-    let words = lost.map(|finding| match finding.key.subject.node() {
+/// Lists the degraded nodes and the cluster-wide degradations.
+fn list_unhealthy(status: &ClusterStatus) -> String {
+    let lost = status
+        .present_findings()
+        .filter(|finding| HealthLevel::from_rule(finding.key.rule) == Some(HealthLevel::Degraded));
+    let names = lost.map(|finding| match finding.key.subject.node() {
         Some(node) => node.clone(),
-        None => title(&[&finding.key]),
+        None => finding_title(&[&finding.key]),
     });
-    Vec::from_iter(words.collect::<BTreeSet<String>>()).join(", ")
+    Vec::from_iter(names.collect::<BTreeSet<String>>()).join(", ")
 }
 
-/// The nodes whose API servers fail again and again, and work at the moment.
-fn come_and_go(status: &ClusterStatus) -> String {
-    let passing = status.flapping_absent.iter().filter(|key| Level::of_rule(key.rule) == Some(Level::Degraded));
-    let ill: Vec<_> =
-        status.present_findings().filter(|one| one.class.is_failure()).map(|one| &one.key.subject).collect();
-    let passing = passing.filter(|key| !ill.contains(&&key.subject));
-    let nodes: BTreeSet<&str> = passing.filter_map(|key| key.subject.node()).map(String::as_str).collect();
+/// Lists the nodes whose API servers are flapping and currently work.
+fn list_flapping(status: &ClusterStatus) -> String {
+    let flapping =
+        status.flapping_absent.iter().filter(|key| HealthLevel::from_rule(key.rule) == Some(HealthLevel::Degraded));
+    let unhealthy: Vec<_> = status
+        .present_findings()
+        .filter(|finding| finding.class.is_failure())
+        .map(|finding| &finding.key.subject)
+        .collect();
+    let flapping = flapping.filter(|key| !unhealthy.contains(&&key.subject));
+    let nodes: BTreeSet<&str> = flapping.filter_map(|key| key.subject.node()).map(String::as_str).collect();
     if nodes.is_empty() { String::new() } else { format!(" Unstable: {}.", Vec::from_iter(nodes).join(", ")) }
 }
 
 /// The first risk in a sentence, and the number of other risks.
-fn risks(status: &ClusterStatus) -> String {
-    let by_finding = |one: &'_ Finding| (one.key.rule, status.flapping_absent.contains(&one.key));
-    let risks = grouped(ranked_risks(status).into_iter().map(|one| (by_finding(one), &one.key)));
-    let first = risks.first().map_or_else(String::new, |((_, returns), alike)| {
-        format!("At risk: {}{}", if *returns { "again and again, " } else { "" }, title(alike))
+fn describe_risks(status: &ClusterStatus) -> String {
+    let by_finding = |finding: &'_ Finding| (finding.key.rule, status.flapping_absent.contains(&finding.key));
+    let risks = group_by_key(ranked_risks(status).into_iter().map(|finding| (by_finding(finding), &finding.key)));
+    let first = risks.first().map_or_else(String::new, |((_, recurs), keys)| {
+        format!("At risk: {}{}", if *recurs { "again and again, " } else { "" }, finding_title(keys))
     });
     match risks.len() {
         0 | 1 => first,
         2 => format!("{first}, and another risk"),
-        many => format!("{first}, and {} other risks", many - 1),
+        count => format!("{first}, and {} other risks", count - 1),
     }
 }
 
 /// The present findings of a level, each as one sentence with all its nodes.
-fn sentences(status: &ClusterStatus, level: Level) -> Vec<String> {
-    let of_level = status.present_findings().filter(|finding| Level::of_rule(finding.key.rule) == Some(level));
-    let alike = grouped(of_level.map(|finding| (finding.key.rule, &finding.key)));
-    alike.iter().map(|(_, alike)| title(alike)).collect()
+fn finding_titles(status: &ClusterStatus, level: HealthLevel) -> Vec<String> {
+    let of_level = status.present_findings().filter(|finding| HealthLevel::from_rule(finding.key.rule) == Some(level));
+    let by_rule = group_by_key(of_level.map(|finding| (finding.key.rule, &finding.key)));
+    by_rule.iter().map(|(_, keys)| finding_title(keys)).collect()
 }

@@ -1,116 +1,123 @@
-//! What a person can do, with the commands to type.
+//! Builds the next steps for an operator, with the commands.
 
 use defib_engine::diagnosis::{self, Component, TemplateVars};
 use defib_engine::finding::{FindingKey, Severity};
 use defib_engine::status::{ClusterStatus, Finding};
 
-use super::doing::waits_for_recover;
-use crate::api::{About, Level, blocked};
+use super::activity::playbook_awaiting_recover;
+use crate::api::{HealthLevel, TextContext, blockers};
 
-/// The first step if the root began on most nodes together.
-const SHARED: &str = "Look for what these nodes share before you restart one: a roll-out, a webhook, the load balancer, the network, their power.";
-/// How the first step begins if a repair lacks only an operator's command or approval.
-pub const RECOVER: &str = "Let defib repair it.";
-/// The command if defib cannot say whether the API works.
-const READYZ: &str = "`kubectl get --raw /readyz`";
+/// The first step if the root cause began on most nodes at once.
+const SHARED_CAUSE_STEP: &str = "Look for what these nodes share before you restart one: a roll-out, a webhook, the load balancer, the network, their power.";
+/// The prefix of the first step if a repair only needs an operator's command or approval.
+pub const RECOVER_STEP_PREFIX: &str = "Let defib repair it.";
+/// The command suggested if defib cannot tell whether the API works.
+const READYZ_COMMAND: &str = "`kubectl get --raw /readyz`";
 
-/// What a person can do: the first step for each cause, then the remaining steps for the root. While a playbook repairs
-/// a node, no step for that node is shown.
-pub(super) fn next(
-    about: About<'_>,
-    (state, status): (Level, &ClusterStatus),
+/// Returns the first step for each cause, then the remaining steps for the root cause. Omits the steps for a node that
+/// a playbook is repairing.
+pub(super) fn build_next_steps(
+    context: TextContext<'_>,
+    (state, status): (HealthLevel, &ClusterStatus),
     root: Option<&FindingKey>,
-    also: &[Vec<&FindingKey>],
+    other_problems: &[Vec<&FindingKey>],
 ) -> Vec<String> {
-    let treated = status.run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
-    let steps = |key: &FindingKey| {
+    let target_node = status.run.as_ref().filter(|run| run.modifies_node).map(|run| &run.node);
+    let steps_for = |key: &FindingKey| {
         let node = key.subject.node();
-        if node.is_some() && node == treated {
+        if node.is_some() && node == target_node {
             return Vec::new();
         }
-        let whose = |(written, step): (&str, String)| match node {
-            Some(node) if !also.is_empty() && !written.contains("{node}") => format!("{node}: {step}"),
+        let with_node_prefix = |(template, step): (&str, String)| match node {
+            Some(node) if !other_problems.is_empty() && !template.contains("{node}") => format!("{node}: {step}"),
             _ => step,
         };
-        open_steps(about, status, key).into_iter().map(whose).collect()
+        outstanding_steps(context, status, key).into_iter().map(with_node_prefix).collect()
     };
     let announced = status.run.as_ref().is_some_and(|run| run.starts_at.is_some());
-    let wait = treated.filter(|_| state != Level::Well).map(|node| match announced {
+    let wait = target_node.filter(|_| state != HealthLevel::Healthy).map(|node| match announced {
         true => "Wait. Or prevent the repair: `defib pause --reason WHY`.".to_owned(),
         false => format!("Wait: defib is working on {node}."),
     });
-    let mut own = root.map_or_else(Vec::new, steps).into_iter();
-    let first = own.next();
-    let others = also.iter().filter_map(|alike| steps(alike.first()?).into_iter().next());
-    let shared = status.shared_fault.as_ref().filter(|_| treated.is_none()).map(|_| SHARED.to_owned());
-    // If the root has ended, what it has left behind comes first. But a kill frees memory only until the next start.
-    let part = root.and_then(|root| diagnosis::find_rule(root.rule)).map(|rule| rule.component);
-    let (first, ended) =
-        match part == Some(Component::Memory) || status.findings.iter().any(|one| Some(&one.key) == root) {
-            true => (first, None),
-            false => (None, first),
-        };
+    let mut root_steps = root.map_or_else(Vec::new, steps_for).into_iter();
+    let first = root_steps.next();
+    let others = other_problems.iter().filter_map(|keys| steps_for(keys.first()?).into_iter().next());
+    let shared = status.shared_fault.as_ref().filter(|_| target_node.is_none()).map(|_| SHARED_CAUSE_STEP.to_owned());
+    // If the root cause has cleared, its remaining effects come first. Except for memory: a kill frees it only until
+    // the next start.
+    let component = root.and_then(|root| diagnosis::find_rule(root.rule)).map(|rule| rule.component);
+    let (first, deferred) = match component == Some(Component::Memory)
+        || status.findings.iter().any(|finding| Some(&finding.key) == root)
+    {
+        true => (first, None),
+        false => (None, first),
+    };
     // The root's own step may name the playbook.
-    let has_it = first.as_ref().is_some_and(|step| step.contains("--playbook"));
-    let recover = waits_for_recover(about.mode, status).filter(|_| !has_it);
-    let recover = recover.map(|playbook| repair(&playbook, "In any mode, it asks first: `defib recover`"));
+    let names_playbook = first.as_ref().is_some_and(|step| step.contains("--playbook"));
+    let recover = playbook_awaiting_recover(context.mode, status).filter(|_| !names_playbook);
+    let recover = recover.map(|playbook| repair_step(&playbook, "In any mode, it asks first: `defib recover`"));
     // Nobody should change anything before they know whether the cluster fails.
-    let whence = if status.self_isolated { "from another machine" } else { "for yourself" };
-    let look = (state == Level::Unknown).then(|| format!("See {whence} whether the API works: {READYZ}."));
-    let lead = look.into_iter().chain(wait.or_else(|| approve(status)).or(recover)).chain(shared);
-    lead.chain(first).chain(others).chain(ended).chain(own).collect()
+    let from_where = if status.self_isolated { "from another machine" } else { "for yourself" };
+    let verify_step =
+        (state == HealthLevel::Unknown).then(|| format!("See {from_where} whether the API works: {READYZ_COMMAND}."));
+    let lead = verify_step.into_iter().chain(wait.or_else(|| approval_step(status)).or(recover)).chain(shared);
+    lead.chain(first).chain(others).chain(deferred).chain(root_steps).collect()
 }
 
-/// The step if a proven playbook waits for its approval. Nobody is urged to run an unproven one.
-fn approve(status: &ClusterStatus) -> Option<String> {
-    let one = status.proposal.as_ref()?;
-    let plans = blocked::plans(status, status.now.mono);
-    let is_proven = plans.iter().any(|plan| plan.playbook == one.playbook && !plan.unproven);
-    is_proven.then(|| repair(&one.playbook, &format!("It waits for you: `defib approve {}`", one.run)))
+/// Returns the approval step for a proposed proven playbook. Unproven playbooks are never recommended.
+fn approval_step(status: &ClusterStatus) -> Option<String> {
+    let proposal = status.proposal.as_ref()?;
+    let plans = blockers::ranked_plans(status, status.now.mono);
+    let is_proven = plans.iter().any(|plan| plan.playbook == proposal.playbook && !plan.unproven);
+    is_proven.then(|| repair_step(&proposal.playbook, &format!("It waits for you: `defib approve {}`", proposal.run)))
 }
 
-/// What a proven playbook does, and how it is started. Only shipped playbooks are proven.
-fn repair(playbook: &str, how: &str) -> String {
+/// Describes what a proven playbook does and how to start it. Only shipped playbooks are proven.
+fn repair_step(playbook: &str, instruction: &str) -> String {
     let purpose = defib_config::playbook::builtin_summary(playbook).map(|purpose| format!(" Its plan: {purpose}"));
-    format!("{RECOVER}{} {how}. Or do it by hand.", purpose.unwrap_or_default())
+    format!("{RECOVER_STEP_PREFIX}{} {instruction}. Or do it by hand.", purpose.unwrap_or_default())
 }
 
-/// What a person can do about an open finding; empty for a risk that is not present now.
-pub(in crate::api) fn steps_of(about: About<'_>, status: &ClusterStatus, finding: &Finding) -> Vec<String> {
-    let gone = finding.class == Severity::Risk && finding.last_seen.is_some();
-    if gone { Vec::new() } else { steps(about, status, &finding.key) }
+/// Returns the steps for an open finding, or none for a risk that is currently absent.
+pub(in crate::api) fn open_finding_steps(
+    context: TextContext<'_>,
+    status: &ClusterStatus,
+    finding: &Finding,
+) -> Vec<String> {
+    let is_absent = finding.class == Severity::Risk && finding.last_seen.is_some();
+    if is_absent { Vec::new() } else { finding_steps(context, status, &finding.key) }
 }
 
-/// What a person can do about a finding, with the commands.
-pub fn steps(about: About<'_>, status: &ClusterStatus, key: &FindingKey) -> Vec<String> {
-    open_steps(about, status, key).iter().map(|(_, step)| about.typed(step)).collect()
+/// Returns the steps for a finding, with the commands.
+pub fn finding_steps(context: TextContext<'_>, status: &ClusterStatus, key: &FindingKey) -> Vec<String> {
+    outstanding_steps(context, status, key).iter().map(|(_, step)| context.qualify_commands(step)).collect()
 }
 
-/// The steps of a finding that still need to be done: each as its rule has it, and with its placeholders filled in.
-pub(in crate::api) fn open_steps(
-    about: About<'_>,
+/// Returns a finding's outstanding steps, each as the rule's template and as rendered text.
+pub(in crate::api) fn outstanding_steps(
+    context: TextContext<'_>,
     status: &ClusterStatus,
     key: &FindingKey,
 ) -> Vec<(&'static str, String)> {
-    let address = |node: &str| about.watched.address(node);
+    let address = |node: &str| context.cluster.address(node);
     let node = key.subject.node().map(String::as_str);
-    let figures = key.subject.node().and_then(|node| status.node_metrics.get(node));
-    let addresses = about.watched.addresses.join(",");
-    let of_workers = status.workers.as_ref().and_then(|workers| diagnosis::of_workers(workers, key.rule));
+    let metrics = key.subject.node().and_then(|node| status.node_metrics.get(node));
+    let addresses = context.cluster.addresses.join(",");
+    let worker_values = status.workers.as_ref().and_then(|workers| diagnosis::of_workers(workers, key.rule));
     // The values of a finding about the whole cluster are the same on every node.
-    let valued = figures.or(status.node_metrics.values().next().filter(|_| node.is_none()));
-    let configured = about.watched.place(node, &addresses);
-    let place = TemplateVars {
+    let value_source = metrics.or(status.node_metrics.values().next().filter(|_| node.is_none()));
+    let configured = context.cluster.template_vars(node, &addresses);
+    let vars = TemplateVars {
         vip_port: status.load_balancer_port.or(configured.vip_port),
-        values: of_workers.as_ref().or(valued.map(|figures| &figures.template_vars)),
+        values: worker_values.as_ref().or(value_source.map(|metrics| &metrics.template_vars)),
         ready: status.route.ready.first().and_then(|node| address(node)),
         holder: status.vip_holder.as_deref().and_then(address),
-        vm: figures.and_then(|figures| figures.vm_id),
-        has_priority: figures.is_some_and(|figures| figures.has_priority),
-        neighbour: figures.and_then(|figures| figures.busiest_guest_id),
-        defib_location: status.node_metrics.values().find_map(|figures| figures.defib_location.as_ref()),
+        vm: metrics.and_then(|metrics| metrics.vm_id),
+        has_priority: metrics.is_some_and(|metrics| metrics.has_priority),
+        neighbour: metrics.and_then(|metrics| metrics.busiest_guest_id),
+        defib_location: status.node_metrics.values().find_map(|metrics| metrics.defib_location.as_ref()),
         ..configured
     };
-    let written = diagnosis::find_rule(key.rule).map_or(&[][..], |rule| rule.steps(about.watched.talos));
-    written.iter().filter(|step| place.is_step_needed(step)).map(|step| (*step, place.render(step))).collect()
+    let templates = diagnosis::find_rule(key.rule).map_or(&[][..], |rule| rule.steps(context.cluster.talos));
+    templates.iter().filter(|step| vars.is_step_needed(step)).map(|step| (*step, vars.render(step))).collect()
 }

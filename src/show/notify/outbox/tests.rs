@@ -1,30 +1,39 @@
-//! Which messages a receiver still has to get, from the rows of the journal.
+//! Tests which notifications are pending for a receiver, given the journal records.
 
 use serde_json::json;
 
 use super::*;
 
-fn notice(key: &str) -> RecordRow {
+fn notice_row(key: &str) -> RecordRow {
     RecordRow::from_columns(0, 0, "prod", "notice", json!({ "key": key }))
 }
 
-fn has(to: &str, key: &str) -> RecordRow {
-    RecordRow::from_columns(0, 0, "", "delivered", json!({ "to": to, "key": key }))
+fn delivery_row(receiver: &str, key: &str) -> RecordRow {
+    RecordRow::from_columns(0, 0, "", "delivered", json!({ "to": receiver, "key": key }))
 }
 
 #[test]
-fn a_receiver_gets_what_came_after_its_cursor() {
-    let rows =
-        [notice("a"), has("phone", ""), notice("b"), notice("c"), has("phone", "b"), has("team", ""), notice("d")];
-    let keys = |to: &str| left(&rows, to).map(|left| left.into_iter().map(|one| one.key).collect::<Vec<_>>());
+fn receiver_gets_notifications_after_its_cursor() {
+    let rows = [
+        notice_row("a"),
+        delivery_row("phone", ""),
+        notice_row("b"),
+        notice_row("c"),
+        delivery_row("phone", "b"),
+        delivery_row("team", ""),
+        notice_row("d"),
+    ];
+    let keys = |receiver: &str| {
+        undelivered(&rows, receiver).map(|pending| pending.into_iter().map(|notice| notice.key).collect::<Vec<_>>())
+    };
     assert_eq!(keys("phone").unwrap(), ["c", "d"]);
     assert_eq!(keys("team").unwrap(), ["d"]);
     assert_eq!(keys("new"), None, "it is not told what happened before it was named");
 }
 
 #[test]
-fn waits_differ_by_a_quarter_at_most() {
-    let waits: Vec<f64> = (0..100).map(|_| jitter()).collect();
-    assert!(waits.iter().all(|wait| (0.75..=1.25).contains(wait)));
-    assert!(waits.iter().any(|wait| wait.to_bits() != waits[0].to_bits()));
+fn jitter_is_within_25_percent() {
+    let factors: Vec<f64> = (0..100).map(|_| jitter()).collect();
+    assert!(factors.iter().all(|factor| (0.75..=1.25).contains(factor)));
+    assert!(factors.iter().any(|wait| wait.to_bits() != factors[0].to_bits()));
 }

@@ -1,4 +1,4 @@
-//! What defib did about an incident, and what it did not do: the runs with their steps and ends, and what blocked the
+//! Postmortem sections on what defib did and did not do: the runs with their steps and results, and what blocked the
 //! other playbooks.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,130 +9,139 @@ use defib_journal::IntentOutcome;
 use defib_journal::body::BlockerBody;
 
 use super::statement;
-use super::words::lasted;
+use super::wording::format_duration;
 use super::would_have_run::lacks_permission;
-use crate::api::{Statement, grouped};
-use crate::past::{Cluster, Run, Stamp};
+use crate::api::{ReportStatement, group_by_key};
+use crate::history::{ClusterHistory, RecordStamp, RunHistory};
 
-/// The greatest number of reasons why nothing was done.
-const REASONS_MAX: usize = 8;
+/// Maximum number of reasons listed for why nothing was done.
+const MAX_REASONS: usize = 8;
 
-/// A run of the incident's time.
+/// A run that started during the incident.
 #[derive(Debug)]
-pub(super) struct Ran<'a> {
-    run: &'a Run,
+pub(super) struct IncidentRun<'a> {
+    run: &'a RunHistory,
     /// Its playbook may change something.
-    acts: bool,
+    mutating: bool,
 }
 
-impl Ran<'_> {
+impl IncidentRun<'_> {
     pub(super) fn playbook(&self) -> &str {
-        &self.run.decided.1.playbook
+        &self.run.decision.1.playbook
     }
 
     pub(super) fn node(&self) -> &str {
-        &self.run.decided.1.node
+        &self.run.decision.1.node
     }
 
-    /// Whether the finding that the run answered has ended. `None`: the run is under way, or was cut off.
+    /// Whether the run resolved its finding. `None` if the run is in progress or was interrupted.
     fn helped(&self) -> Option<bool> {
-        let end = self.run.ended.as_ref()?.1.outcome().filter(|end| *end != RunOutcome::Interrupted)?;
+        let end = self.run.result.as_ref()?.1.outcome().filter(|end| *end != RunOutcome::Interrupted)?;
         Some(matches!(end, RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
     }
 
     /// The rows of its decision and its end.
     pub(super) fn rows(&self) -> Vec<i64> {
-        [self.run.decided.0.seq].into_iter().chain(self.run.ended.as_ref().map(|(row, _)| row.seq)).collect()
+        [self.run.decision.0.seq].into_iter().chain(self.run.result.as_ref().map(|(row, _)| row.seq)).collect()
     }
 
-    /// The run in a sentence, with its actions and its result beneath.
-    fn statements(&self, incident: &str) -> Vec<Statement> {
-        let (row, one) = &self.run.decided;
-        let who = one.operator.as_ref().map_or_else(|| "defib ran".to_owned(), |by| format!("{by} had defib run"));
-        let other = one.incident.as_ref().filter(|other| *other != incident);
-        let other = other.map_or_else(String::new, |other| format!(" for {other}"));
-        let checks = one.passed_checks.len();
+    /// Describes the run in one statement, with its actions and result nested below.
+    fn statements(&self, incident: &str) -> Vec<ReportStatement> {
+        let (row, decision) = &self.run.decision;
+        let prefix =
+            decision.operator.as_ref().map_or_else(|| "defib ran".to_owned(), |by| format!("{by} had defib run"));
+        let other_incident = decision.incident.as_ref().filter(|other_incident| *other_incident != incident);
+        let other_incident = other_incident.map_or_else(String::new, |other_incident| format!(" for {other_incident}"));
+        let checks = decision.passed_checks.len();
         let text = format!(
-            "{who} the playbook {} on {}{other}, after all {checks} checks had passed",
+            "{prefix} the playbook {} on {}{other_incident}, after all {checks} checks had passed",
             self.playbook(),
             self.node()
         );
-        let mut lines = vec![Statement { at_ms: Some(row.at_ms), ..statement(text, [row.seq]) }];
-        let beneath = |text, row: &Stamp| Statement { depth: 1, ..statement(text, [row.seq]) };
+        let mut lines = vec![ReportStatement { at_ms: Some(row.at_ms), ..statement(text, [row.seq]) }];
+        let nested = |text, row: &RecordStamp| ReportStatement { depth: 1, ..statement(text, [row.seq]) };
         for (row, step) in self.run.steps.iter().filter(|(_, step)| !step.is_evidence()) {
-            lines.push(beneath(format!("{}: {}: {}", step.action, step.outcome, step.text), row));
+            lines.push(nested(format!("{}: {}: {}", step.action, step.outcome, step.text), row));
         }
-        lines.push(match &self.run.ended {
+        lines.push(match &self.run.result {
             Some((row, run)) => match run.outcome() {
-                Some(RunOutcome::Recovered) => beneath(format!("It worked: {}", run.text), row),
-                Some(RunOutcome::PartiallyRecovered) => {
-                    beneath(format!("It helped, but not enough: {}", run.text), row)
-                }
+                Some(RunOutcome::Recovered) => nested(format!("It worked: {}", run.text), row),
+                Some(RunOutcome::PartiallyRecovered) => nested(format!("It helped, but not enough: {}", run.text), row),
                 Some(RunOutcome::Refused | RunOutcome::Withdrawn) => {
-                    beneath(format!("It changed nothing: {}", run.text), row)
+                    nested(format!("It changed nothing: {}", run.text), row)
                 }
                 Some(RunOutcome::Interrupted) | None => {
-                    beneath(format!("It is not known yet whether it helped ({}): {}", run.state, run.text), row)
+                    nested(format!("It is not known yet whether it helped ({}): {}", run.state, run.text), row)
                 }
-                _ => beneath(format!("It did not help ({}): {}", run.state, run.text), row),
+                _ => nested(format!("It did not help ({}): {}", run.state, run.text), row),
             },
-            None => beneath("The journal does not say whether it helped".to_owned(), row),
+            None => nested("The journal does not say whether it helped".to_owned(), row),
         });
         lines.extend(
-            self.run.harm.as_ref().map(|(row, harm)| beneath(format!("Things got worse after it: {}", harm.text), row)),
+            self.run.harm.as_ref().map(|(row, harm)| nested(format!("Things got worse after it: {}", harm.text), row)),
         );
         lines
     }
 }
 
-/// The runs from this time on, Unix milliseconds. `harmless`: the playbooks that change nothing.
-pub(super) fn runs<'a>(cluster: &'a Cluster, from_ms: i64, harmless: &BTreeSet<String>) -> Vec<Ran<'a>> {
-    let runs = cluster.runs.iter().filter(|run| run.decided.0.at_ms >= from_ms);
-    runs.map(|run| Ran { run, acts: !harmless.contains(&run.decided.1.playbook) }).collect()
+/// Returns the runs since `from_ms` (Unix milliseconds). `harmless` lists the playbooks that change nothing.
+pub(super) fn runs_since<'a>(
+    cluster: &'a ClusterHistory,
+    from_ms: i64,
+    harmless: &BTreeSet<String>,
+) -> Vec<IncidentRun<'a>> {
+    let runs = cluster.runs.iter().filter(|run| run.decision.0.at_ms >= from_ms);
+    runs.map(|run| IncidentRun { run, mutating: !harmless.contains(&run.decision.1.playbook) }).collect()
 }
 
-/// What defib did, in a sentence. If a run worked, the failures before it are left out. `nothing`: the rows to name if
-/// it did nothing.
-pub(super) fn summary(runs: &[Ran<'_>], nothing: [i64; 2]) -> Statement {
-    let acted = || runs.iter().filter(|run| run.acts).enumerate();
-    let last_that_worked = acted().filter(|(_, run)| run.helped() == Some(true)).map(|(at, _)| at).last();
-    let ends = [
+/// Summarizes defib's runs in one sentence. Failures before a successful run are omitted. `fallback_rows` are the rows
+/// to cite if defib did nothing.
+pub(super) fn summary(runs: &[IncidentRun<'_>], fallback_rows: [i64; 2]) -> ReportStatement {
+    let mutating_runs = || runs.iter().filter(|run| run.mutating).enumerate();
+    let last_success = mutating_runs().filter(|(_, run)| run.helped() == Some(true)).map(|(index, _)| index).last();
+    let outcomes = [
         (Some(true), "it worked", "each worked"),
         (Some(false), "it did not help", "none of them helped"),
         (None, "it is not known yet whether it helped", "it is not known yet whether they helped"),
     ];
-    let (mut said, mut rows) = (Vec::new(), Vec::new());
-    for (helped, one, several) in ends {
-        let counts = |at: usize| helped != Some(false) || last_that_worked.is_none_or(|last| at > last);
-        let named = acted().filter(|(at, run)| run.helped() == helped && counts(*at));
-        let named: Vec<&Ran<'_>> = named.map(|(_, run)| run).collect();
-        if named.is_empty() {
+    let (mut clauses, mut rows) = (Vec::new(), Vec::new());
+    for (helped, singular, plural) in outcomes {
+        let is_relevant = |index: usize| helped != Some(false) || last_success.is_none_or(|last| index > last);
+        let matching = mutating_runs().filter(|(index, run)| run.helped() == helped && is_relevant(*index));
+        let matching: Vec<&IncidentRun<'_>> = matching.map(|(_, run)| run).collect();
+        if matching.is_empty() {
             continue;
         }
-        let playbooks = grouped(named.iter().map(|run| (run.playbook(), run.node())));
+        let playbooks = group_by_key(matching.iter().map(|run| (run.playbook(), run.node())));
         let playbooks = playbooks.iter().map(|(playbook, nodes)| {
             let nodes = Vec::from_iter(nodes.iter().copied().collect::<BTreeSet<&str>>());
             format!("{playbook} on {}", nodes.join(", "))
         });
-        let end = if named.len() == 1 { one } else { several };
-        said.push(format!("{}, and {end}", Vec::from_iter(playbooks).join("; ")));
-        rows.extend(named.iter().flat_map(|run| run.rows()));
+        let outcome = if matching.len() == 1 { singular } else { plural };
+        clauses.push(format!("{}, and {outcome}", Vec::from_iter(playbooks).join("; ")));
+        rows.extend(matching.iter().flat_map(|run| run.rows()));
     }
-    if said.is_empty() {
-        return statement("defib changed nothing in the cluster".to_owned(), nothing);
+    if clauses.is_empty() {
+        return statement("defib changed nothing in the cluster".to_owned(), fallback_rows);
     }
-    statement(format!("defib ran {}", said.join(". It also ran ")), rows)
+    statement(format!("defib ran {}", clauses.join(". It also ran ")), rows)
 }
 
-/// What defib did. `nothing`: the rows to name if it did nothing.
-pub(super) fn done(runs: &[Ran<'_>], incident: &str, nothing: [i64; 2]) -> Vec<Statement> {
-    let mut lines: Vec<Statement> =
-        runs.iter().filter(|run| run.acts).flat_map(|run| run.statements(incident)).collect();
+/// Lists what defib did. `fallback_rows` are the rows to cite if it did nothing.
+pub(super) fn run_statements(
+    runs: &[IncidentRun<'_>],
+    incident: &str,
+    fallback_rows: [i64; 2],
+) -> Vec<ReportStatement> {
+    let mut lines: Vec<ReportStatement> =
+        runs.iter().filter(|run| run.mutating).flat_map(|run| run.statements(incident)).collect();
     if lines.is_empty() {
-        lines.push(statement("defib changed nothing in the cluster".to_owned(), nothing));
+        lines.push(statement("defib changed nothing in the cluster".to_owned(), fallback_rows));
     }
-    let saved =
-        runs.iter().map(|ran| ran.run).flat_map(|run| run.steps.iter().map(move |step| (&run.decided.1.node, step)));
+    let saved = runs
+        .iter()
+        .map(|entry| entry.run)
+        .flat_map(|run| run.steps.iter().map(move |step| (&run.decision.1.node, step)));
     let saved = saved.filter(|(_, (_, step))| step.is_evidence() && step.outcome() == Some(IntentOutcome::Done));
     let (nodes, rows): (BTreeSet<&str>, Vec<i64>) = saved.map(|(node, (row, _))| (node.as_str(), row.seq)).unzip();
     if !nodes.is_empty() {
@@ -144,98 +153,112 @@ pub(super) fn done(runs: &[Ran<'_>], incident: &str, nothing: [i64; 2]) -> Vec<S
 
 /// A check that blocked a playbook for a while.
 #[derive(Clone, Copy, Debug)]
-struct Held<'a> {
-    lasted_ms: i64,
+struct TimedBlocker<'a> {
+    duration_ms: i64,
     seq: i64,
-    hold: &'a BlockerBody,
+    blocker: &'a BlockerBody,
 }
 
 /// How one check blocked one playbook.
 #[derive(Debug, Default)]
-struct Reason<'a> {
-    /// The text of the check's longest block.
-    why: &'a str,
+struct BlockerSummary<'a> {
+    /// The text of the check's longest-lasting blocker.
+    text: &'a str,
     longest_ms: i64,
     /// The total time on each node.
     nodes: BTreeMap<&'a str, i64>,
     rows: Vec<i64>,
 }
 
-impl Reason<'_> {
-    fn lasted_ms(&self) -> i64 {
+impl BlockerSummary<'_> {
+    fn duration_ms(&self) -> i64 {
         self.nodes.values().copied().max().unwrap_or_default()
     }
 }
 
-/// A shorter block is not reported: one repair waits for another one.
-const SHORT_MS: i64 = 10_000;
+/// Shorter blockers are not reported: they mean that one repair waited for another.
+const MIN_BLOCKED_MS: i64 = 10_000;
 
-/// What blocked playbooks in this time (Unix milliseconds). For each playbook, only the check that explains most.
-pub(super) fn blocked(cluster: &Cluster, time: (i64, i64), harmless: &BTreeSet<String>) -> Vec<Statement> {
-    let mut reasons: BTreeMap<(&str, &str), Reason<'_>> = BTreeMap::new();
-    for Held { lasted_ms, seq, hold } in held(cluster, time, harmless) {
-        let reason = reasons.entry((hold.playbook.as_str(), hold.check.as_str())).or_default();
-        *reason.nodes.entry(&hold.node).or_default() += lasted_ms;
+/// Lists what blocked playbooks during `time` (Unix milliseconds). Reports only the most significant check per
+/// playbook.
+pub(super) fn blocked_statements(
+    cluster: &ClusterHistory,
+    time: (i64, i64),
+    harmless: &BTreeSet<String>,
+) -> Vec<ReportStatement> {
+    let mut reasons: BTreeMap<(&str, &str), BlockerSummary<'_>> = BTreeMap::new();
+    for TimedBlocker { duration_ms, seq, blocker } in timed_blockers(cluster, time, harmless) {
+        let reason = reasons.entry((blocker.playbook.as_str(), blocker.check.as_str())).or_default();
+        *reason.nodes.entry(&blocker.node).or_default() += duration_ms;
         reason.rows.push(seq);
-        if lasted_ms > reason.longest_ms {
-            (reason.longest_ms, reason.why) = (lasted_ms, hold.text.as_str());
+        if duration_ms > reason.longest_ms {
+            (reason.longest_ms, reason.text) = (duration_ms, blocker.text.as_str());
         }
     }
     let playbooks: BTreeSet<&str> = reasons.keys().map(|(playbook, _)| *playbook).collect();
-    let shared = |check: &str| reasons.keys().filter(|(_, other)| *other == check).count();
+    let shared = |check: &str| reasons.keys().filter(|(_, other_check)| *other_check == check).count();
     let main = playbooks.into_iter().filter_map(|playbook| {
-        let own = || reasons.iter().filter(move |((other, _), _)| *other == playbook);
-        let longest_ms = own().map(|(_, reason)| reason.lasted_ms()).max()?;
+        let playbook_checks = || reasons.iter().filter(move |((other_playbook, _), _)| *other_playbook == playbook);
+        let longest_ms = playbook_checks().map(|(_, reason)| reason.duration_ms()).max()?;
         // Only checks that blocked for at least half of the longest time count. Among them, the check that blocked most
         // playbooks explains most.
-        let most = own().filter(|(_, reason)| reason.lasted_ms() * 2 >= longest_ms);
-        let (_, reason) = most.max_by_key(|((_, check), reason)| (shared(check), reason.lasted_ms()))?;
-        Some((reason.why, (playbook, reason)))
+        let candidates = playbook_checks().filter(|(_, reason)| reason.duration_ms() * 2 >= longest_ms);
+        let (_, reason) = candidates.max_by_key(|((_, check), reason)| (shared(check), reason.duration_ms()))?;
+        Some((reason.text, (playbook, reason)))
     });
-    let mut main = grouped(main);
-    let lasts = |plans: &[(&str, &Reason<'_>)]| plans.iter().map(|(_, one)| one.lasted_ms()).max().unwrap_or_default();
-    main.sort_by_key(|(_, plans)| std::cmp::Reverse(lasts(plans)));
-    main.retain(|(_, plans)| lasts(plans) >= SHORT_MS);
-    let lines = main.iter().take(REASONS_MAX).map(|(why, plans)| {
-        let nodes = |one: &Reason<'_>| one.nodes.keys().copied().collect::<Vec<_>>().join(", ");
-        let named: Vec<String> = plans.iter().map(|(playbook, one)| format!("{playbook} ({})", nodes(one))).collect();
-        let rows = plans.iter().flat_map(|(_, one)| one.rows.clone());
-        statement(format!("{}: blocked for {}, because {why}", named.join(", "), lasted(lasts(plans))), rows)
+    let mut main = group_by_key(main);
+    let max_duration = |plans: &[(&str, &BlockerSummary<'_>)]| {
+        plans.iter().map(|(_, summary)| summary.duration_ms()).max().unwrap_or_default()
+    };
+    main.sort_by_key(|(_, plans)| std::cmp::Reverse(max_duration(plans)));
+    main.retain(|(_, plans)| max_duration(plans) >= MIN_BLOCKED_MS);
+    let lines = main.iter().take(MAX_REASONS).map(|(text, plans)| {
+        let nodes = |summary: &BlockerSummary<'_>| summary.nodes.keys().copied().collect::<Vec<_>>().join(", ");
+        let labels: Vec<String> =
+            plans.iter().map(|(playbook, summary)| format!("{playbook} ({})", nodes(summary))).collect();
+        let rows = plans.iter().flat_map(|(_, summary)| summary.rows.clone());
+        statement(
+            format!("{}: blocked for {}, because {text}", labels.join(", "), format_duration(max_duration(plans))),
+            rows,
+        )
     });
     lines.collect()
 }
 
-/// The texts of `lifts` that older records have instead of the field `elsewhere`.
-const ELSEWHERE: [&str; 2] = ["as long as that is so", "nothing to do on this node"];
+/// The `lifts` texts that older records have instead of the `is_not_applicable` field.
+const LEGACY_NOT_APPLICABLE: [&str; 2] = ["as long as that is so", "nothing to do on this node"];
 
-/// The playbook had nothing to do on the node.
-fn elsewhere(hold: &BlockerBody) -> bool {
-    hold.not_applicable || ELSEWHERE.contains(&hold.unblock_condition.as_str())
+/// Whether the playbook had nothing to do on this node.
+fn is_not_applicable(blocker: &BlockerBody) -> bool {
+    blocker.not_applicable || LEGACY_NOT_APPLICABLE.contains(&blocker.unblock_condition.as_str())
 }
 
-/// Every hold with its duration within this time. Not included: a missing permission, playbooks that no finding called
-/// for, and playbooks that had nothing to do on their node.
-fn held<'a>(cluster: &'a Cluster, (from_ms, until_ms): (i64, i64), harmless: &BTreeSet<String>) -> Vec<Held<'a>> {
-    // A repair under way counts against its own limit. If it worked, that blocked nothing.
-    let own = |row: &Stamp, hold: &BlockerBody| {
-        let same = |run: &&Run| (&run.decided.1.playbook, &run.decided.1.node) == (&hold.playbook, &hold.node);
-        let mut ends = cluster.runs.iter().filter(same).filter_map(|run| run.ended.as_ref());
-        hold.check == BUDGET_GUARD
+/// Returns every blocker with its duration within the time range. Excludes missing permissions, playbooks that no
+/// finding triggered, and playbooks that had nothing to do on their node.
+fn timed_blockers<'a>(
+    cluster: &'a ClusterHistory,
+    (from_ms, until_ms): (i64, i64),
+    harmless: &BTreeSet<String>,
+) -> Vec<TimedBlocker<'a>> {
+    // A repair in progress counts against its own limit. If it succeeded, that blocked nothing.
+    let is_self_blocked = |row: &RecordStamp, blocker: &BlockerBody| {
+        let same =
+            |run: &&RunHistory| (&run.decision.1.playbook, &run.decision.1.node) == (&blocker.playbook, &blocker.node);
+        let mut ends = cluster.runs.iter().filter(same).filter_map(|run| run.result.as_ref());
+        blocker.check == BUDGET_GUARD
             && ends.any(|(end, run)| {
                 row.at_ms <= end.at_ms
                     && matches!(run.outcome(), Some(RunOutcome::Recovered | RunOutcome::PartiallyRecovered))
             })
     };
-    let ended = cluster.ended_holds.iter().map(|(hold, end_ms)| (hold, *end_ms));
-    let all = ended.chain(cluster.holds.values().map(|hold| (hold, until_ms)));
-    let held = all.filter_map(|((row, hold), end_ms)| {
-        let lasted_ms = end_ms.min(until_ms) - row.at_ms.max(from_ms);
-        let counts = hold.check != WHEN_CONDITION && !elsewhere(hold) && !harmless.contains(&hold.playbook);
-        (counts && !lacks_permission(hold) && lasted_ms > 0 && !own(row, hold)).then_some(Held {
-            lasted_ms,
-            seq: row.seq,
-            hold,
-        })
+    let ended = cluster.cleared_blockers.iter().map(|(blocker, end_ms)| (blocker, *end_ms));
+    let blockers = ended.chain(cluster.blockers.values().map(|blocker| (blocker, until_ms)));
+    let timed = blockers.filter_map(|((row, blocker), end_ms)| {
+        let duration_ms = end_ms.min(until_ms) - row.at_ms.max(from_ms);
+        let is_relevant =
+            blocker.check != WHEN_CONDITION && !is_not_applicable(blocker) && !harmless.contains(&blocker.playbook);
+        (is_relevant && !lacks_permission(blocker) && duration_ms > 0 && !is_self_blocked(row, blocker))
+            .then_some(TimedBlocker { duration_ms, seq: row.seq, blocker })
     });
-    held.collect()
+    timed.collect()
 }

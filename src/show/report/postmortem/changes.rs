@@ -1,92 +1,100 @@
-//! What people, controllers and defib changed in the cluster before an incident and during it.
+//! Changes that operators, controllers and defib made to the cluster before and during an incident.
 
 use defib_engine::observation::{ChangeKind, ClusterChange};
 use defib_engine::time::UnixMs;
 use defib_journal::{IntentOutcome, RecordBody, RecordRow};
 
-use super::words::counted;
-use super::{Story, node, statement};
-use crate::api::Statement;
-use crate::changed::Fault;
+use super::wording::pluralize;
+use super::{PostmortemBuilder, node_name, statement};
+use crate::api::ReportStatement;
+use crate::recent_changes::FaultOnset;
 
-/// The greatest number of changes that the hour before lists one by one.
-const LISTED_MAX: usize = 20;
-/// If defib knows the time of a change less exactly than this, the report says so. Milliseconds.
-const EXACT_MS: i64 = 15_000;
+/// Maximum number of changes listed individually for the hour before.
+const MAX_LISTED_CHANGES: usize = 20;
+/// If the time of a change is less precise than this (milliseconds), the report says so.
+const MAX_UNCERTAINTY_MS: i64 = 15_000;
 
 /// A change, and the number of its row.
-type Row = (i64, ClusterChange);
+type ChangeRow = (i64, ClusterChange);
 
-fn change(row: &RecordRow) -> Option<ClusterChange> {
+fn change_from_row(row: &RecordRow) -> Option<ClusterChange> {
     match &row.body {
-        RecordBody::Changed(one) => one.to_cluster_change(),
-        RecordBody::Outcome(one)
-            if !one.is_evidence() && matches!(one.outcome(), Some(IntentOutcome::Done | IntentOutcome::Unknown)) =>
+        RecordBody::Changed(record) => record.to_cluster_change(),
+        RecordBody::Outcome(record)
+            if !record.is_evidence()
+                && matches!(record.outcome(), Some(IntentOutcome::Done | IntentOutcome::Unknown)) =>
         {
-            let (at, text) = (UnixMs(row.at_ms), format!("defib ran {}", one.action));
+            let (at, text) = (UnixMs(row.at_ms), format!("defib ran {}", record.action));
             Some(ClusterChange { kind: ChangeKind::Action, node: None, earliest: at, latest: at, text })
         }
         _ => None,
     }
 }
 
-impl Story<'_> {
-    /// Every change once: after a restart defib reads the same tasks and log lines again.
-    fn changes(&self, counts: impl Fn(&ClusterChange) -> bool) -> Vec<Row> {
-        let all = self.source.rows.iter().filter_map(|row| Some((row.seq, change(row)?)));
-        let mut all: Vec<Row> = all.filter(|(_, one)| counts(one)).collect();
-        all.sort_by(|(_, a), (_, b)| (a.latest, &a.text).cmp(&(b.latest, &b.text)));
-        all.dedup_by(|(_, a), (_, b)| a.text == b.text && a.latest.since(b.latest).as_secs() < 5);
-        all
+impl PostmortemBuilder<'_> {
+    /// Returns the matching changes without duplicates: after a restart, defib rereads the same tasks and log lines.
+    fn changes(&self, filter: impl Fn(&ClusterChange) -> bool) -> Vec<ChangeRow> {
+        let changes = self.input.rows.iter().filter_map(|row| Some((row.seq, change_from_row(row)?)));
+        let mut changes: Vec<ChangeRow> = changes.filter(|(_, change)| filter(change)).collect();
+        changes.sort_by(|(_, a), (_, b)| (a.latest, &a.text).cmp(&(b.latest, &b.text)));
+        changes.dedup_by(|(_, a), (_, b)| a.text == b.text && a.latest.since(b.latest).as_secs() < 5);
+        changes
     }
 
-    fn fault(&self) -> Fault<'_> {
+    fn fault(&self) -> FaultOnset<'_> {
         let finding = self.root.as_ref().map_or("", |root| root.finding.as_str());
-        let nodes = self.had.keys().filter(|key| key.rule == finding).filter_map(node).collect();
-        Fault { finding, nodes, began: UnixMs(self.began_ms) }
+        let nodes = self.findings.keys().filter(|key| key.rule == finding).filter_map(node_name).collect();
+        FaultOnset { finding, nodes, began: UnixMs(self.began_ms) }
     }
 
-    fn said(&self, (seq, one): &Row, suspect: bool) -> Statement {
+    fn change_statement(&self, (seq, change): &ChangeRow, suspect: bool) -> ReportStatement {
         let suspect = if suspect { "Suspect: " } else { "" };
-        let since = match one.latest.0.saturating_sub(one.earliest.0) > EXACT_MS {
-            true => format!(" (at some time since {})", self.at(one.earliest.0)),
+        let since = match change.latest.0.saturating_sub(change.earliest.0) > MAX_UNCERTAINTY_MS {
+            true => format!(" (at some time since {})", self.format_time(change.earliest.0)),
             false => String::new(),
         };
-        Statement { at_ms: Some(one.latest.0), ..statement(format!("{suspect}{}{since}", one.text), [*seq]) }
+        ReportStatement {
+            at_ms: Some(change.latest.0),
+            ..statement(format!("{suspect}{}{since}", change.text), [*seq])
+        }
     }
 
-    /// The summary's sentence about the change to look at first, if that is a suspect.
-    pub(super) fn suspect(&self) -> Option<Statement> {
+    /// Returns the summary's sentence about the most suspicious change, if there is one.
+    pub(super) fn suspect(&self) -> Option<ReportStatement> {
         let fault = self.fault();
-        let all = self.changes(|one| one.may_precede(fault.began) && fault.suspects(one));
-        let (seq, first) = fault.first(&all, |(_, one)| one)?;
-        let others = match all.len() - 1 {
+        let changes = self.changes(|change| change.may_precede(fault.began) && fault.is_suspect(change));
+        let (seq, first) = fault.most_relevant(&changes, |(_, change)| change)?;
+        let others = match changes.len() - 1 {
             0 => String::new(),
-            many => format!(". \"The hour before\" has {}", counted(many as u64, "more suspect")),
+            count => format!(". \"The hour before\" has {}", pluralize(count as u64, "more suspect")),
         };
-        let text = format!("Suspect, not proven: {}, {}{others}", first.text, fault.distance(first));
+        let text = format!("Suspect, not proven: {}, {}{others}", first.text, fault.format_lead_time(first));
         Some(statement(text, [*seq]))
     }
 
-    /// The changes of the hour before. Of many, the last suspects stay.
-    pub(super) fn changed_before(&self) -> Vec<Statement> {
+    /// Lists the changes of the hour before. If there are too many, the latest suspects are kept.
+    pub(super) fn changes_before(&self) -> Vec<ReportStatement> {
         let fault = self.fault();
-        let mut all = self.changes(|one| one.may_precede(fault.began));
-        all.sort_by_key(|(_, one)| fault.suspects(one));
-        let cut: Vec<Row> = all.drain(..all.len().saturating_sub(LISTED_MAX)).collect();
-        let left_out = (!cut.is_empty()).then(|| {
-            let text = format!("Left out here: {}. `defib history` has them", counted(cut.len() as u64, "more change"));
-            statement(text, cut.iter().map(|(seq, _)| *seq))
+        let mut changes = self.changes(|change| change.may_precede(fault.began));
+        changes.sort_by_key(|(_, change)| fault.is_suspect(change));
+        let omitted: Vec<ChangeRow> = changes.drain(..changes.len().saturating_sub(MAX_LISTED_CHANGES)).collect();
+        let omission_note = (!omitted.is_empty()).then(|| {
+            let text =
+                format!("Left out here: {}. `defib history` has them", pluralize(omitted.len() as u64, "more change"));
+            statement(text, omitted.iter().map(|(seq, _)| *seq))
         });
-        left_out.into_iter().chain(all.iter().map(|row| self.said(row, fault.suspects(&row.1)))).collect()
+        omission_note
+            .into_iter()
+            .chain(changes.iter().map(|row| self.change_statement(row, fault.is_suspect(&row.1))))
+            .collect()
     }
 
-    /// What others changed during the incident. defib's own actions have their sentences already.
-    pub(super) fn changed_during(&self) -> Vec<Statement> {
-        let during = |one: &ClusterChange| one.earliest.0 > self.began_ms && one.earliest.0 <= self.until_ms();
-        self.changes(|one| during(one) && one.kind != ChangeKind::Action)
+    /// Lists external changes during the incident. defib's own actions are reported elsewhere.
+    pub(super) fn changes_during(&self) -> Vec<ReportStatement> {
+        let during = |change: &ClusterChange| change.earliest.0 > self.began_ms && change.earliest.0 <= self.until_ms();
+        self.changes(|change| during(change) && change.kind != ChangeKind::Action)
             .iter()
-            .map(|row| self.said(row, false))
+            .map(|row| self.change_statement(row, false))
             .collect()
     }
 }

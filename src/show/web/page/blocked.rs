@@ -3,27 +3,27 @@
 
 use maud::{Markup, html};
 
-use super::{Scene, absent, live_fold};
+use super::{PageContext, live_details, placeholder};
 use crate::report::blocked;
 
-pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    let held = scene.state.decisions.iter().filter(|plan| !plan.aside && !plan.would);
-    let held = held.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.holds.as_slice()));
-    let blocked = blocked::each(held);
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let plans = ctx.state.decisions.iter().filter(|plan| !plan.inapplicable && !plan.would_run);
+    let plans = plans.map(|plan| (plan.playbook.as_str(), plan.node.as_str(), plan.blockers.as_slice()));
+    let blocked = blocked::group_by_playbook(plans);
     if blocked.is_empty() {
-        return absent("blocked");
+        return placeholder("blocked");
     }
-    let inside = html! {
+    let content = html! {
         ul.blocked {
-            @for one in &blocked {
+            @for playbook in &blocked {
                 li {
-                    p { code { (one.playbook) } " " b { (one.nodes.join(" ")) } }
-                    ul { @for why in &one.why { li { (why) } } }
+                    p { code { (playbook.playbook) } " " b { (playbook.nodes.join(" ")) } }
+                    ul { @for reason in &playbook.reasons { li { (reason) } } }
                 }
             }
         }
         p.quiet { "Every check: " code { "defib explain --playbook NAME" } }
     };
-    let are = if blocked.len() == 1 { "playbook is" } else { "playbooks are" };
-    live_fold("blocked", &html! { (blocked.len()) " " (are) " blocked" }, &inside)
+    let noun = if blocked.len() == 1 { "playbook is" } else { "playbooks are" };
+    live_details("blocked", &html! { (blocked.len()) " " (noun) " blocked" }, &content)
 }

@@ -1,18 +1,18 @@
-//! What each finding means and what a person can do. Alerts link to this page. It needs no network but the dashboard's,
-//! and always matches the running program.
+//! Reference page: what each finding means and what an operator can do. Alerts link here. It needs no network but the
+//! dashboard's, and always matches the running binary.
 
 use defib_engine::diagnosis::{self, DiagnosisRule, TemplateVars};
 use defib_engine::finding::StackLayer;
 use maud::{Markup, html};
 
-use super::{Age, Tab, frame, words};
-use crate::api::{Level, grouped};
+use super::{ClusterTab, PageAge, components, layout};
+use crate::api::{HealthLevel, group_by_key};
 
 /// The page: each finding at `#NAME`.
-pub(in super::super) fn page(tabs: &[Tab], age: Age) -> String {
+pub(in super::super) fn page(tabs: &[ClusterTab], age: PageAge) -> String {
     let mut rules: Vec<&DiagnosisRule> = diagnosis::ALL_RULES.to_vec();
     rules.sort_by_key(|rule| rule.layer());
-    let layers: Vec<(StackLayer, Vec<&DiagnosisRule>)> = grouped(rules.iter().map(|rule| (rule.layer(), *rule)));
+    let layers: Vec<(StackLayer, Vec<&DiagnosisRule>)> = group_by_key(rules.iter().map(|rule| (rule.layer(), *rule)));
     let main = html! {
         h1.title { "What each finding means, and what you can do" }
         nav.contents aria-label="Findings by layer" {
@@ -22,33 +22,34 @@ pub(in super::super) fn page(tabs: &[Tab], age: Age) -> String {
                 }
             }
         }
-        div.finding-list { @for rule in &rules { (finding(rule)) } }
+        div.finding-list { @for rule in &rules { (finding_card(rule)) } }
     };
-    frame::page("findings", tabs, None, age, None, &main)
+    layout::render_page("findings", tabs, None, age, None, &main)
 }
 
-fn finding(rule: &DiagnosisRule) -> Markup {
-    let about = |text: &str| TemplateVars::default().render(text);
+fn finding_card(rule: &DiagnosisRule) -> Markup {
+    let fill = |text: &str| TemplateVars::default().render(text);
     // Each of these links to its own causes in turn.
-    let needed =
-        |part| part == rule.component || rule.component.spec().dependencies.iter().any(|(_, all)| all.contains(&part));
+    let needed = |part| {
+        part == rule.component || rule.component.spec().dependencies.iter().any(|(_, parts)| parts.contains(&part))
+    };
     let causes = diagnosis::map::possible_causes(rule).filter(|(cause, _)| needed(cause.component));
     let causes: Vec<_> = causes.map(|(cause, _)| cause.name).collect();
     html! {
         section.card id=(rule.name) {
             h2 {
-                @if let Some(level) = Level::of_rule(rule.name) { (words::sign(level)) " " }
-                (words::capital(&about(rule.title))) " " code { (rule.name) }
+                @if let Some(level) = HealthLevel::from_rule(rule.name) { (components::level_symbol(level)) " " }
+                (components::capitalize(&fill(rule.title))) " " code { (rule.name) }
             }
-            p { (words::typed(&words::capital(rule.description))) "." }
-            ol { @for step in rule.next_steps { li { (words::typed(&about(step))) } } }
+            p { (components::inline_code(&components::capitalize(rule.description))) "." }
+            ol { @for step in rule.next_steps { li { (components::inline_code(&fill(step))) } } }
             @if rule.steps(false) != rule.next_steps {
                 p { "Without Talos:" }
                 ol {
                     @for step in rule.steps(false) {
-                        @match rule.next_steps.iter().position(|same| same == step) {
+                        @match rule.next_steps.iter().position(|standard| standard == step) {
                             Some(index) => li { "Step " (index + 1) " above." },
-                            None => li { (words::typed(&about(step))) },
+                            None => li { (components::inline_code(&fill(step))) },
                         }
                     }
                 }
@@ -72,8 +73,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_finding_has_its_place_and_every_link_leads_to_one() {
-        let page = page(&[], Age { as_of_ms: 0, late: Duration::ZERO, tick: MonotonicTime(0), model: false });
+    fn every_finding_has_an_anchor_and_every_link_resolves() {
+        let page =
+            page(&[], PageAge { as_of_ms: 0, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false });
         for rule in diagnosis::ALL_RULES {
             assert_eq!(page.matches(&format!("id=\"{}\"", rule.name)).count(), 1, "{}", rule.name);
         }

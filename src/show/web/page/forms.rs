@@ -1,91 +1,89 @@
-//! The forms: to pause and resume on the cluster's page, and what every form needs. They are plain forms that work
-//! without a script. Each carries the token and a number of its own. A browser that may only read is shown how to get
-//! the right to act.
+//! The pause and resume forms, and shared form helpers. The forms work without JavaScript. Each carries the CSRF token
+//! and its own nonce. A read-only browser is shown how to log in.
 
 use defib_engine::pause::PauseKind;
 use maud::{Markup, html};
 
-use super::{Scene, absent, address, words};
+use super::{PageContext, components, placeholder, urls};
 
-/// The fields that show that a form is ours.
+/// The hidden fields that authenticate a form.
 #[derive(Clone, Debug)]
-pub(in super::super) struct Stamp {
-    /// This process's token.
-    pub(in super::super) token: String,
-    /// This form's own number.
-    pub(in super::super) number: String,
+pub(in super::super) struct FormToken {
+    /// This process's CSRF token.
+    pub(in super::super) csrf_token: String,
+    pub(in super::super) nonce: String,
 }
 
 /// The pauses in force. The button that ends a pause belongs to a form in [`section`], because the sections that a
 /// script replaces carry no token.
-pub(super) fn pauses(scene: &Scene<'_>) -> Markup {
-    let pauses = &scene.state.pauses;
+pub(super) fn pauses(ctx: &PageContext<'_>) -> Markup {
+    let pauses = &ctx.state.pauses;
     if pauses.is_empty() {
-        return absent("pauses");
+        return placeholder("pauses");
     }
-    let resumes = scene.acts && pauses.iter().any(|pause| pause.kind == PauseKind::Command.name());
+    let can_resume = ctx.can_act && pauses.iter().any(|pause| pause.kind == PauseKind::Command.name());
     html! {
         section #pauses data-live="" aria-label="Pauses" {
             @for pause in pauses {
                 p {
-                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason) "; since " (words::time(pause.since_ms))
+                    b.label { "‖ Paused " } "by " (pause.requested_by) ": " (pause.reason) "; since " (components::time(pause.since_ms))
                     @match pause.until_ms {
-                        Some(until) => { ", until " (words::time(until)) }
+                        Some(until) => { ", until " (components::time(until)) }
                         None => ", until its file is gone",
                     }
                 }
             }
-            @if resumes { button.resume type="submit" form="resume" { "Resume " (scene.watched.name) } }
+            @if can_resume { button.resume type="submit" form="resume" { "Resume " (ctx.watched.name) } }
         }
     }
 }
 
 /// The buttons and forms for actions.
-pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    let name = &scene.watched.name;
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let name = &ctx.watched.name;
     html! {
         section.acts aria-label="Actions" {
-            a.button href=(address::recovery(name)) { "All playbooks…" }
-            @if let Some(stamp) = scene.stamp {
+            a.button href=(urls::recovery(name)) { "All playbooks…" }
+            @if let Some(token) = ctx.form_token {
                 details #pause {
                     summary.button { "Pause…" }
-                    (form(name, "pause", stamp, &html! {
+                    (command_form(name, "pause", token, &html! {
                         label { "Why " input name="reason" required="" maxlength="200" size="28"; }
                         label { "For " input name="for" required="" value="30m" size="5"; }
                         button type="submit" { "Pause " (name) }
                     }))
                 }
-                form #resume method="post" action={ (address::cluster(name)) "/resume" } hidden="" { (fields("resume", stamp)) }
+                form #resume method="post" action={ (urls::cluster(name)) "/resume" } hidden="" { (token_fields("resume", token)) }
             } @else {
-                (looks())
+                (read_only_notice())
             }
         }
     }
 }
 
-/// How a browser gets the right to act.
-pub(super) fn looks() -> Markup {
+/// Tells a read-only browser how to log in.
+pub(super) fn read_only_notice() -> Markup {
     html! {
         p.quiet {
-            "This browser may only look. To act here, open the link that " (words::command("defib dashboard", false))
+            "This browser may only look. To act here, open the link that " (components::command("defib dashboard", false))
             " prints on defib's host."
         }
     }
 }
 
-pub(super) fn form(cluster: &str, what: &str, stamp: &Stamp, inside: &Markup) -> Markup {
+pub(super) fn command_form(cluster: &str, action: &str, token: &FormToken, content: &Markup) -> Markup {
     html! {
-        form method="post" action={ (address::cluster(cluster)) "/" (what) } class=(what) {
-            (fields(what, stamp)) (inside)
+        form method="post" action={ (urls::cluster(cluster)) "/" (action) } class=(action) {
+            (token_fields(action, token)) (content)
         }
     }
 }
 
-/// The hidden fields that show that a form is ours. `what` is part of the number, so that two forms of one page differ.
-fn fields(what: &str, stamp: &Stamp) -> Markup {
-    html! { (hidden("token", &stamp.token)) (hidden("number", &format!("{}-{what}", stamp.number))) }
+/// `action` is part of the nonce, so that two forms on one page differ.
+fn token_fields(action: &str, token: &FormToken) -> Markup {
+    html! { (hidden_input("token", &token.csrf_token)) (hidden_input("number", &format!("{}-{action}", token.nonce))) }
 }
 
-pub(super) fn hidden(name: &str, value: &str) -> Markup {
+pub(super) fn hidden_input(name: &str, value: &str) -> Markup {
     html! { input type="hidden" name=(name) value=(value); }
 }

@@ -1,75 +1,78 @@
-//! Where something is wrong: layers from the ground up, nodes as columns, and the VIP beneath them. Only the worst
-//! cell of each node is coloured, the row of the cause, and what is wrong with the whole cluster.
+//! The status grid: layers as rows from the bottom up, nodes as columns, and the VIP below them. Color marks only each
+//! node's worst cell, the root cause's row, and cluster-wide findings.
 
 use defib_base::wall_clock;
 use defib_engine::finding::StackLayer;
 use maud::{Markup, html};
 
-use super::{Scene, live};
-use crate::api::{Cell, Level, State, Sure, blames};
+use super::{PageContext, live_section};
+use crate::api::{CauseConfidence, ClusterStateJson, HealthLevel, StatusCell, is_layer_fault};
 
-pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    // Without an API nobody reports, and what defib knows of the workers is old.
-    let known = !matches!(scene.state.headline.state, Level::Outage | Level::Unknown);
-    let workers = scene.state.workers.as_ref().filter(|_| known);
-    let inside = html! {
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    // Without the API, nodes cannot report, so the worker status is stale.
+    let is_known = !matches!(ctx.state.headline.state, HealthLevel::Outage | HealthLevel::Unknown);
+    let workers = ctx.state.workers.as_ref().filter(|_| is_known);
+    let content = html! {
         div.scroll tabindex="0" role="group" aria-label="Layers by node" {
             table.grid {
                 thead {
                     tr {
                         th scope="col" { "layer" }
-                        @for node in &scene.watched.nodes { th scope="col" { (node) } }
+                        @for node in &ctx.watched.nodes { th scope="col" { (node) } }
                     }
                 }
                 tbody {
-                    @for layer in scene.state.layers() { (row(scene, layer)) }
-                    (vip(scene))
-                    @if !scene.logs.is_empty() { (logs(scene)) }
+                    @for layer in ctx.state.layers() { (layer_row(ctx, layer)) }
+                    (vip_row(ctx))
+                    @if !ctx.logs.is_empty() { (logs_row(ctx)) }
                 }
             }
         }
-        @if let Some(workers) = workers { p.quiet { "Workers: " (workers.line()) "." } }
+        @if let Some(workers) = workers { p.quiet { "Workers: " (workers.summary_line()) "." } }
     };
-    live("grid", "Where", &inside)
+    live_section("grid", "Where", &content)
 }
 
-fn row(scene: &Scene<'_>, layer: StackLayer) -> Markup {
-    let nodes = &scene.watched.nodes;
+fn layer_row(ctx: &PageContext<'_>, layer: StackLayer) -> Markup {
+    let nodes = &ctx.watched.nodes;
     // A finding about the whole cluster belongs to no node's column.
-    let whole = scene.state.cell(layer, "cluster");
-    let whole = Some(whole).filter(|whole| whole.level != Level::Well && scene.state.is_judged());
-    let is_cause = cause(scene.state) == Some(layer);
+    let cluster_cell = ctx.state.cell(layer, "cluster");
+    let cluster_cell = Some(cluster_cell)
+        .filter(|cluster_cell| cluster_cell.level != HealthLevel::Healthy && ctx.state.is_evaluated());
+    let is_cause = cause_layer(ctx.state) == Some(layer);
     html! {
         tr {
-            th scope="row" rowspan=(1 + usize::from(whole.is_some())) data-cause[is_cause] { (layer.name()) }
+            th scope="row" rowspan=(1 + usize::from(cluster_cell.is_some())) data-cause[is_cause] { (layer.name()) }
             @for node in nodes {
-                (cell(&scene.state.cell(layer, node), 1, is_cause || worst(scene, node) == Some(layer)))
+                (cell(&ctx.state.cell(layer, node), 1, is_cause || worst_layer(ctx, node) == Some(layer)))
             }
         }
-        @if let Some(whole) = whole { tr.whole { (cell(&whole, nodes.len(), true)) } }
+        @if let Some(cluster_cell) = cluster_cell { tr.whole { (cell(&cluster_cell, nodes.len(), true)) } }
     }
 }
 
-/// The deepest layer that has the cause; none if defib is unsure, or nothing is lost.
-fn cause(state: &State) -> Option<StackLayer> {
+/// Returns the lowest layer of the root cause. `None` if defib is unsure or nothing is lost.
+fn cause_layer(state: &ClusterStateJson) -> Option<StackLayer> {
     let root = state.root.as_ref()?;
-    let known = state.headline.sure.as_deref() != Some(Sure::Unsure.name());
+    let is_known = state.headline.confidence.as_deref() != Some(CauseConfidence::Unsure.name());
     let mut layers = state.layers().into_iter().chain([StackLayer::Vip]);
-    layers.find(|layer| blames(&root.finding, *layer)).filter(|_| known && state.headline.state >= Level::Degraded)
+    layers
+        .find(|layer| is_layer_fault(&root.finding, *layer))
+        .filter(|_| is_known && state.headline.state >= HealthLevel::Degraded)
 }
 
-/// The layer in which the node is worst off; among equals the deepest.
-fn worst(scene: &Scene<'_>, node: &str) -> Option<StackLayer> {
-    scene.state.layers().into_iter().rev().max_by_key(|layer| scene.state.cell(*layer, node).level)
+/// Returns the node's least healthy layer, the lowest among equals.
+fn worst_layer(ctx: &PageContext<'_>, node: &str) -> Option<StackLayer> {
+    ctx.state.layers().into_iter().rev().max_by_key(|layer| ctx.state.cell(*layer, node).level)
 }
 
-/// A link to the lines of each node, with the minute of its last one.
-fn logs(scene: &Scene<'_>) -> Markup {
+/// Renders a link to each node's logs, with the minute of its last line.
+fn logs_row(ctx: &PageContext<'_>) -> Markup {
     html! {
         tr {
             th scope="row" { "logs" }
-            @for node in &scene.watched.nodes {
-                @match scene.logs.iter().find(|(name, _)| *name == node) {
+            @for node in &ctx.watched.nodes {
+                @match ctx.logs.iter().find(|(name, _)| *name == node) {
                     Some((_, (address, last_ms))) => td {
                         a href=(address) title={ "last line in the minute after " (wall_clock::format_time(last_ms - last_ms % 60_000)) } {
                             "read" span.spoken { " the logs of " (node) }
@@ -82,33 +85,33 @@ fn logs(scene: &Scene<'_>) -> Markup {
     }
 }
 
-fn vip(scene: &Scene<'_>) -> Markup {
-    let Some(vip) = &scene.state.vip else { return html! {} };
-    let found = scene.state.cell(StackLayer::Vip, "cluster");
-    let nodes = &scene.watched.nodes;
-    let holder = scene.state.vip_holder.as_ref().filter(|holder| nodes.contains(holder));
+fn vip_row(ctx: &PageContext<'_>) -> Markup {
+    let Some(vip) = &ctx.state.vip else { return html! {} };
+    let vip_cell = ctx.state.cell(StackLayer::Vip, "cluster");
+    let nodes = &ctx.watched.nodes;
+    let holder = ctx.state.vip_holder.as_ref().filter(|holder| nodes.contains(holder));
     html! {
         tr.vip {
-            th scope="row" title=(vip) data-cause[cause(scene.state) == Some(StackLayer::Vip)] { (StackLayer::Vip.name()) }
+            th scope="row" title=(vip) data-cause[cause_layer(ctx.state) == Some(StackLayer::Vip)] { (StackLayer::Vip.name()) }
             @if let Some(holder) = holder {
                 @for node in nodes {
                     @if node == holder {
-                        (cell(&found, 1, true))
+                        (cell(&vip_cell, 1, true))
                     } @else {
                         td.elsewhere title={ (vip) " is not here" } { "–" }
                     }
                 }
             } @else {
-                (cell(&found, nodes.len(), true))
+                (cell(&vip_cell, nodes.len(), true))
             }
         }
     }
 }
 
-fn cell(cell: &Cell, columns: usize, worst: bool) -> Markup {
+fn cell(cell: &StatusCell, columns: usize, worst: bool) -> Markup {
     html! {
         td class=(cell.level) colspan=(columns) title=(cell.text) data-worst[worst] {
-            span class={ "sign " (cell.level) } { (cell.sign()) } " " span { (cell.word) }
+            span class={ "sign " (cell.level) } { (cell.symbol()) } " " span { (cell.label) }
         }
     }
 }

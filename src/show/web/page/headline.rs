@@ -2,49 +2,52 @@
 
 use maud::{Markup, html};
 
-use super::{Scene, address, words};
-use crate::api::{Headline, Level, State};
+use super::{PageContext, components, urls};
+use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel};
 
-pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    let Headline { state, affected, since_ms, .. } = &scene.state.headline;
-    let (level, title, sentence) = scene.state.headline.summary();
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let ClusterHeadline { state, affected, since_ms, .. } = &ctx.state.headline;
+    let (level, title, sentence) = ctx.state.headline.summary();
     html! {
         section #headline class={ "headline " (state) } data-live="" aria-label="State" {
             h1 #verdict aria-live="polite" {
-                span.state { (words::sign(level)) " " span.word { (title) } }
+                span.state { (components::level_symbol(level)) " " span.word { (title) } }
                 " " span.sentence { (sentence) }
             }
-            @if let Some(since) = since_ms.filter(|_| *state != Level::Well) {
+            @if let Some(since) = since_ms.filter(|_| *state != HealthLevel::Healthy) {
                 p.since {
-                    span.spoken { "For " } (words::ago(since, scene.age, scene.live)) span.spoken { ", " }
-                    span.from { "since " (words::time(since)) }
+                    span.spoken { "For " } (components::ago(since, ctx.age, ctx.live)) span.spoken { ", " }
+                    span.from { "since " (components::time(since)) }
                 }
             }
-            @if let Some(affected) = affected { p.affected { (words::typed(affected)) } }
-            (about(scene.state))
+            @if let Some(affected) = affected { p.affected { (components::inline_code(affected)) } }
+            (contact_links(ctx.state))
         }
     }
 }
 
-/// Whom to call, and where to read on.
-fn about(state: &State) -> Markup {
-    let Headline { owner, runbook, .. } = &state.headline;
+/// Renders the acknowledgement, the owner, and links to the runbook and the report.
+fn contact_links(state: &ClusterStateJson) -> Markup {
+    let ClusterHeadline { owner, runbook, .. } = &state.headline;
     let worst = state.incidents.iter().find(|chain| Some(&chain.root) == state.root.as_ref());
-    let all = [
-        state.seen.as_ref().map(|seen| html! { "Seen by " b { (seen.name) } " at " (words::time(seen.at_ms)) }),
+    let items = [
+        state
+            .acknowledgement
+            .as_ref()
+            .map(|ack| html! { "Seen by " b { (ack.name) } " at " (components::time(ack.at_ms)) }),
         owner.as_ref().map(|owner| html! { "Owner: " b { (owner) } }),
-        runbook.as_deref().map(instructions),
+        runbook.as_deref().map(runbook_link),
         worst.map(|chain| {
-            html! { a href=(address::incident(&state.cluster, &chain.incident)) { "Report of " (chain.incident) } }
+            html! { a href=(urls::incident(&state.cluster, &chain.incident)) { "Report of " (chain.incident) } }
         }),
     ];
     html! {
-        @if all.iter().any(Option::is_some) { ul.about { @for one in all.iter().flatten() { li { (one) } } } }
+        @if items.iter().any(Option::is_some) { ul.about { @for item in items.iter().flatten() { li { (item) } } } }
     }
 }
 
-/// A link only to the web: another scheme could run a script or a program.
-fn instructions(runbook: &str) -> Markup {
+/// Links only HTTP(S) URLs: another scheme could run a script or an application.
+fn runbook_link(runbook: &str) -> Markup {
     let scheme = runbook.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
     match scheme.as_deref() {
         Some("http" | "https") => html! { a href=(runbook) rel="noreferrer" { "Runbook" } },

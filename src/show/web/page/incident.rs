@@ -1,73 +1,81 @@
-//! An incident with the report of `defib report`, at an address that stays the same after it has ended. First come the
-//! duration, the cause, who was affected and how it ended. Then what is left to do. Most of the rest is folded.
+//! The incident page: the output of `defib report` at a permanent URL. It starts with the duration, the cause, who was
+//! affected and how it ended, followed by the action items. Most of the rest is collapsed.
 
 use std::time::Duration;
 
 use defib_engine::settings::OperatingMode;
 use maud::{Markup, html};
 
-use super::{Age, Tab, address, fold, frame, words};
-use crate::api::{Brief, Postmortem, Statement, Watched};
-use crate::report::incidents::Known;
+use super::{ClusterTab, PageAge, components, details, layout, urls};
+use crate::api::{IncidentBrief, IncidentReport, ReportStatement, WatchedCluster};
+use crate::report::incidents::IncidentEntry;
 
-/// The greatest number of links to other incidents.
-const OTHERS_MAX: usize = 12;
+/// Maximum number of links to other incidents.
+const MAX_OTHER_INCIDENTS: usize = 12;
 /// Deeper causes are not indented further.
-const DEPTH_MAX: usize = 4;
-/// So many lines of the timeline are not folded.
+const MAX_INDENT_DEPTH: usize = 4;
+/// Number of timeline entries that are not collapsed.
 const EVENTS_SHOWN: usize = 6;
 
-/// The page. `all` are the cluster's incidents, the newest first.
+/// Renders the page. `all` are the cluster's incidents, newest first.
 pub(in super::super) fn page(
-    (watched, mode): (&Watched, OperatingMode),
-    (tabs, age): (&[Tab], Age),
-    report: &Postmortem,
-    all: &[Known],
+    (watched, mode): (&WatchedCluster, OperatingMode),
+    (tabs, age): (&[ClusterTab], PageAge),
+    report: &IncidentReport,
+    incidents: &[IncidentEntry],
 ) -> String {
-    let card = |heading: &str, class: &str, all: &[Statement]| {
-        html! { @if !all.is_empty() { section.card { h2 { (heading) } (list(class, all)) } } }
+    let card = |heading: &str, class: &str, statements: &[ReportStatement]| {
+        html! { @if !statements.is_empty() { section.card { h2 { (heading) } (statement_list(class, statements)) } } }
     };
-    let folded = |id: &str, heading: &str, class: &str, all: &[Statement]| {
-        html! { @if !all.is_empty() { section { (fold(id, &html! { (heading) }, &list(class, all))) } } }
+    let collapsed = |id: &str, heading: &str, class: &str, statements: &[ReportStatement]| {
+        html! { @if !statements.is_empty() { section { (details(id, &html! { (heading) }, &statement_list(class, statements))) } } }
     };
     let (first, later) = report.timeline.split_at(EVENTS_SHOWN.min(report.timeline.len()));
-    let others: Vec<&Known> = all.iter().filter(|one| one.id != report.incident).take(OTHERS_MAX).collect();
+    let other_incidents: Vec<&IncidentEntry> =
+        incidents.iter().filter(|incident| incident.id != report.incident).take(MAX_OTHER_INCIDENTS).collect();
     let main = html! {
-        (head(report, age))
+        (header(report, age))
         div.split.report {
             div.stack {
-                (facts(report))
-                (card("What is left to do", "commands", &report.to_do))
+                (summary_card(report))
+                (card("What is left to do", "commands", &report.follow_ups))
                 (card("What this report does not know", "plain", &report.gaps))
             }
             div.stack {
                 section #events.card {
                     h2 { "Timeline (UTC)" }
-                    (list("events", first))
-                    @if !later.is_empty() { (fold("later", &html! { (later.len()) " more" }, &list("events", later))) }
+                    (statement_list("events", first))
+                    @if !later.is_empty() { (details("later", &html! { (later.len()) " more" }, &statement_list("events", later))) }
                 }
                 div.folds {
-                    (folded("impact", "Impact", "plain", &report.impact))
-                    (folded("done", "What defib did", "commands", &report.done))
-                    (folded("would-have-run", "What defib would have run, if allowed", "plain", &report.would_have_run))
-                    (folded("not-done", "What a safety check or a pause blocked", "plain", &report.not_done))
-                    (folded("chain", "Each symptom with its causes", "plain", &report.chain))
-                    (folded("before", "The hour before", "plain", &report.before))
-                    @if !others.is_empty() {
-                        section { (fold("others", &html! { "Other incidents of " (watched.name) }, &links(&others))) }
+                    (collapsed("impact", "Impact", "plain", &report.impact))
+                    (collapsed("done", "What defib did", "commands", &report.actions_taken))
+                    (collapsed("would-have-run", "What defib would have run, if allowed", "plain", &report.would_have_run))
+                    (collapsed("not-done", "What a safety check or a pause blocked", "plain", &report.blocked_playbooks))
+                    (collapsed("chain", "Each symptom with its causes", "plain", &report.chain))
+                    (collapsed("before", "The hour before", "plain", &report.preceding_changes))
+                    @if !other_incidents.is_empty() {
+                        section { (details("others", &html! { "Other incidents of " (watched.name) }, &incident_links(&other_incidents))) }
                     }
                 }
             }
         }
     };
-    frame::page(&format!("{} of {}", report.incident, watched.name), tabs, Some((watched, mode)), age, None, &main)
+    layout::render_page(
+        &format!("{} of {}", report.incident, watched.name),
+        tabs,
+        Some((watched, mode)),
+        age,
+        None,
+        &main,
+    )
 }
 
-/// Which incident, and how long.
-fn head(report: &Postmortem, age: Age) -> Markup {
-    let Postmortem { cluster, incident, worst, began_ms, ended_ms, outage_ms, .. } = report;
-    let (length, of) = match outage_ms {
-        0 => (words::between(*began_ms, ended_ms.unwrap_or(age.as_of_ms)), "in all"),
+/// Renders the incident's name and duration.
+fn header(report: &IncidentReport, age: PageAge) -> Markup {
+    let IncidentReport { cluster, incident, worst_level: worst, began_ms, ended_ms, outage_ms, .. } = report;
+    let (length, unit) = match outage_ms {
+        0 => (components::time_between(*began_ms, ended_ms.unwrap_or(age.as_of_ms)), "in all"),
         _ => (Duration::from_millis(*outage_ms), "of outage"),
     };
     html! {
@@ -75,64 +83,65 @@ fn head(report: &Postmortem, age: Age) -> Markup {
             h1 {
                 span.state { span.word { "Incident " (incident) } }
                 " " span.sentence {
-                    (words::sign(*worst)) " " (worst.title()) " of " (cluster) " on " (words::date(*began_ms)) " "
+                    (components::level_symbol(*worst)) " " (worst.title()) " of " (cluster) " on " (components::date(*began_ms)) " "
                     span.tag { @if ended_ms.is_some() { "over" } @else { "still open" } }
                 }
             }
             p.since {
-                span.ago { (words::length(length)) } " " span.from { (of) @if ended_ms.is_none() { " so far" } }
+                span.ago { (components::duration(length)) } " " span.from { (unit) @if ended_ms.is_none() { " so far" } }
             }
             ul.about {
                 li.scripted { button.link type="button" data-copy-address="" { "Copy the link" } }
-                li { a href={ (address::incident(cluster, incident)) "?as=markdown" } { "As Markdown" } }
-                li { a href=(address::cluster(cluster)) { (cluster) " now" } }
+                li { a href={ (urls::incident(cluster, incident)) "?as=markdown" } { "As Markdown" } }
+                li { a href=(urls::cluster(cluster)) { (cluster) " now" } }
             }
         }
     }
 }
 
-/// The summary, sorted by what people ask.
-fn facts(report: &Postmortem) -> Markup {
-    let Brief { happened, affected, cause, suspect, course } = &report.brief;
+fn summary_card(report: &IncidentReport) -> Markup {
+    let IncidentBrief { what_happened: happened, affected, cause, suspect_change: suspect, resolution: course } =
+        &report.brief;
     let end = if report.ended_ms.is_some() { "How it ended" } else { "So far" };
-    let all =
+    let facts =
         [("What happened", std::slice::from_ref(happened)), ("Who was affected", affected.as_slice()), (end, course)];
-    let title = cause.as_ref().map_or("", |one| one.text.trim_end_matches('.'));
+    let title = cause.as_ref().map_or("", |statement| statement.text.trim_end_matches('.'));
     html! {
         section #summary.card {
             h2 { "Cause" }
-            @for one in &report.cause { (words::cause(&one.text, title)) }
-            @if let Some(one) = suspect { p.beside { (words::typed(&one.text)) } }
+            @for statement in &report.cause { (components::cause(&statement.text, title)) }
+            @if let Some(statement) = suspect { p.beside { (components::inline_code(&statement.text)) } }
             dl.facts {
-                @for (label, said) in &all { @if !said.is_empty() { dt { (label) } dd { (list("plain", said)) } } }
+                @for (label, values) in &facts { @if !values.is_empty() { dt { (label) } dd { (statement_list("plain", values)) } } }
             }
         }
     }
 }
 
-fn list(class: &str, all: &[Statement]) -> Markup {
-    let rows = |one: &Statement| one.rows.iter().map(|seq| format!("#{seq}")).collect::<Vec<_>>().join(", ");
+fn statement_list(class: &str, statements: &[ReportStatement]) -> Markup {
+    let rows =
+        |statement: &ReportStatement| statement.rows.iter().map(|seq| format!("#{seq}")).collect::<Vec<_>>().join(", ");
     html! {
         ul class={ "statements " (class) } {
-            @for one in all {
-                li class={ "depth-" (one.depth.min(DEPTH_MAX)) } title={ "Rows of the journal: " (rows(one)) } {
-                    @if let Some(at_ms) = one.at_ms { (words::time(at_ms)) " " }
-                    @let begins = one.depth == 0 && one.at_ms.is_none();
-                    @let text = if begins { words::capital(&one.text) } else { one.text.clone() };
-                    span { @if class == "commands" { (words::step(&text)) } @else { (words::typed(&text)) } }
+            @for statement in statements {
+                li class={ "depth-" (statement.depth.min(MAX_INDENT_DEPTH)) } title={ "Rows of the journal: " (rows(statement)) } {
+                    @if let Some(at_ms) = statement.at_ms { (components::time(at_ms)) " " }
+                    @let starts_sentence = statement.depth == 0 && statement.at_ms.is_none();
+                    @let text = if starts_sentence { components::capitalize(&statement.text) } else { statement.text.clone() };
+                    span { @if class == "commands" { (components::step(&text)) } @else { (components::inline_code(&text)) } }
                 }
             }
         }
     }
 }
 
-fn links(others: &[&Known]) -> Markup {
+fn incident_links(other_incidents: &[&IncidentEntry]) -> Markup {
     html! {
         ul.statements {
-            @for one in others {
+            @for incident in other_incidents {
                 li {
-                    a href=(address::incident(&one.cluster, &one.id)) { (one.id) }
-                    " on " (words::date(one.first_ms)) @if one.outage { ", with an outage" }
+                    a href=(urls::incident(&incident.cluster, &incident.id)) { (incident.id) }
+                    " on " (components::date(incident.first_ms)) @if incident.outage { ", with an outage" }
                 }
             }
         }

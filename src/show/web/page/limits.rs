@@ -6,36 +6,36 @@ use std::time::Duration;
 use defib_engine::time::HumanDuration;
 use maud::{Markup, html};
 
-use super::{Scene, absent, live_fold};
-use crate::api::Limit;
+use super::{PageContext, live_details, placeholder};
+use crate::api::RunLimitJson;
 
-pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    let used: Vec<&Limit> = scene.state.limits.iter().filter(|one| one.used > 0 || one.exhausted).collect();
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let used: Vec<&RunLimitJson> = ctx.state.limits.iter().filter(|limit| limit.used > 0 || limit.exhausted).collect();
     if used.is_empty() {
-        return absent("limits");
+        return placeholder("limits");
     }
-    let full = used.iter().filter(|one| is_full(one)).count();
+    let full = used.iter().filter(|limit| is_full(limit)).count();
     let summary = html! { "Limits in use " span.quiet { (full) " of " (used.len()) " full" } };
-    live_fold("limits", &summary, &html! { ul.gauges { @for one in &used { (gauge(one)) } } })
+    live_details("limits", &summary, &html! { ul.gauges { @for limit in &used { (gauge(limit)) } } })
 }
 
-fn is_full(one: &Limit) -> bool {
-    one.exhausted || one.used >= one.of
+fn is_full(limit: &RunLimitJson) -> bool {
+    limit.exhausted || limit.used >= limit.max_runs
 }
 
-fn gauge(one: &Limit) -> Markup {
-    let full = is_full(one);
+fn gauge(limit: &RunLimitJson) -> Markup {
+    let full = is_full(limit);
     // If no run is allowed, the gauge is full, not empty.
-    let (max, value) = if one.of == 0 { (1, 1) } else { (one.of, one.used.min(one.of)) };
-    let room = one.room_in_ms.map(|ms| format!("! full, room in {}", HumanDuration(Duration::from_millis(ms))));
-    let said = if one.exhausted { Some("! exhausted, until acknowledged".to_owned()) } else { room };
-    let said = said.or_else(|| full.then(|| "! none is allowed".to_owned()));
+    let (max, value) = if limit.max_runs == 0 { (1, 1) } else { (limit.max_runs, limit.used.min(limit.max_runs)) };
+    let next_slot = limit.room_in_ms.map(|ms| format!("! full, room in {}", HumanDuration(Duration::from_millis(ms))));
+    let note = if limit.exhausted { Some("! exhausted, until acknowledged".to_owned()) } else { next_slot };
+    let note = note.or_else(|| full.then(|| "! none is allowed".to_owned()));
     html! {
         li class=(if full { "full" } else { "room" }) {
-            code { (one.playbook) } " " b { (one.scope) }
-            ": " (one.used) " of " (one.of) " in " (HumanDuration(Duration::from_secs(one.window_s)))
-            meter min="0" max=(max) value=(value) aria-label={ (one.playbook) " " (one.scope) ": runs used" } {}
-            @if let Some(said) = said { span.lifts { (said) } }
+            code { (limit.playbook) } " " b { (limit.scope) }
+            ": " (limit.used) " of " (limit.max_runs) " in " (HumanDuration(Duration::from_secs(limit.window_s)))
+            meter min="0" max=(max) value=(value) aria-label={ (limit.playbook) " " (limit.scope) ": runs used" } {}
+            @if let Some(note) = note { span.lifts { (note) } }
         }
     }
 }

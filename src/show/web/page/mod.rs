@@ -1,35 +1,35 @@
-//! The pages: what an operator looks at during an outage. Each page works without a script, and shows its own age.
+//! The dashboard's HTML pages. Each page works without JavaScript and shows its own age.
 //!
-//! The sections are in the order in which people ask: the state (headline), the cause and what to do (now), *where*
-//! (grid, strips), *why* (why), and the folded details. A cluster that people can use also shows its last days and what
-//! is ahead (days, outlook). A script only replaces whole sections with the same sections of a newer page. The words
-//! are those of `defib status` and `defib explain`. No state is shown by colour alone. Left out: where the page is read
-//! from, and who may read it.
+//! Sections follow the order of an operator's questions: the state (`headline`), the cause and what to do (`now`),
+//! where (`grid`, `strip_rows`), why (`why`), and the collapsed details. A usable cluster also shows its uptime and
+//! outlook (`days`, `outlook`). The script only replaces whole sections with those of a newer page. The wording is that
+//! of `defib status` and `defib explain`. No state is shown by color alone. Data access and authorization are not
+//! handled here.
 
-mod address;
 mod blocked;
-mod days;
-mod deeds;
-mod figures;
+mod causes;
+mod components;
 mod findings;
 mod forms;
-mod frame;
 mod grid;
 mod headline;
 mod incident;
+mod layout;
 mod limits;
 pub(super) mod logs;
-mod now;
+mod next_steps;
+mod node_metrics;
 mod outlook;
 mod overview;
+mod plan_description;
 mod recovery;
 mod restoration;
 mod strips;
 #[cfg(test)]
 pub(super) mod tests;
 mod timeline;
-mod why;
-mod words;
+mod uptime;
+mod urls;
 
 use std::time::Duration;
 
@@ -39,187 +39,193 @@ use defib_engine::time::MonotonicTime;
 use defib_journal::{DailyUptime, RecordRow};
 use maud::{Markup, html};
 
-use super::archive::Report;
-use super::history::Window;
-use crate::api::{Headline, Level, State, Watched, headline};
+use super::archive::SharedPostmortem;
+use super::history::TimeWindow;
+use crate::api::{ClusterHeadline, ClusterStateJson, HealthLevel, WatchedCluster, build_headline};
 pub(super) use findings::page as findings;
-pub(super) use forms::Stamp;
-pub(super) use frame::plain as message;
+pub(super) use forms::FormToken;
 pub(super) use incident::page as incident;
-pub(super) use overview::{Days, page as overview, parts as all};
+pub(super) use layout::message_page as message;
+pub(super) use overview::{DaysByCluster, page as overview, page_update as all};
 pub(super) use recovery::page as review;
 
-/// One cluster in a list of them.
+/// One cluster's summary, for the navigation and the overview.
 #[derive(Clone, Debug)]
-pub(super) struct Tab {
+pub(super) struct ClusterTab {
     pub(super) name: String,
-    pub(super) level: Level,
+    pub(super) level: HealthLevel,
     /// What is wrong, in a sentence.
     pub(super) sentence: String,
     pub(super) cause: Option<String>,
-    /// Since when it is in this state, Unix milliseconds.
+    /// When the cluster entered this state, in Unix milliseconds.
     pub(super) since_ms: Option<i64>,
 }
 
-/// The longer past of a cluster, for a quiet day.
+/// The long-term history shown while the cluster is usable.
 #[derive(Debug)]
-pub(super) struct Quiet {
+pub(super) struct UptimeHistory {
     /// The last days that defib watched, the oldest first.
     pub(super) days: Vec<DailyUptime>,
-    pub(super) last_outage: Report,
+    pub(super) last_outage: SharedPostmortem,
 }
 
-/// When a page was made, and how old its data is.
+/// When a page was rendered, and how old its data is.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Age {
+pub(super) struct PageAge {
     /// When the daemon's loop last ran, Unix milliseconds.
     pub(super) as_of_ms: i64,
     /// How long ago that was.
-    pub(super) late: Duration,
+    pub(super) loop_lag: Duration,
     /// The same time on the engine's clock.
-    pub(super) tick: MonotonicTime,
-    /// Everything on the page is about a model, also the clock.
-    pub(super) model: bool,
+    pub(super) monotonic: MonotonicTime,
+    /// The cluster and its clock are simulated.
+    pub(super) simulated: bool,
 }
 
 /// Everything that one cluster's page shows.
 #[derive(Debug)]
-pub(super) struct Scene<'a> {
-    pub(super) watched: &'a Watched,
+pub(super) struct PageContext<'a> {
+    pub(super) watched: &'a WatchedCluster,
     /// The state that every screen of defib shows.
-    pub(super) state: &'a State,
-    /// None while the cluster is in trouble, or the journal cannot be read.
-    pub(super) quiet: Option<&'a Quiet>,
-    /// The mode of the whole program.
+    pub(super) state: &'a ClusterStateJson,
+    /// `None` while the cluster is unhealthy, or if the journal cannot be read.
+    pub(super) history: Option<&'a UptimeHistory>,
+    /// The daemon's global mode.
     pub(super) mode: OperatingMode,
-    pub(super) age: Age,
-    pub(super) window: Window,
-    /// Rows for the strips, newest first; the error in words if the journal cannot be read.
-    pub(super) strips: Result<&'a [RecordRow], &'a str>,
+    pub(super) age: PageAge,
+    pub(super) window: TimeWindow,
+    /// Records for the strips, newest first, or the error message if the journal cannot be read.
+    pub(super) strip_rows: Result<&'a [RecordRow], &'a str>,
     /// Rows for the timeline, newest first.
     pub(super) records: &'a [RecordRow],
     /// The nodes that have sent log lines, each with the address of their page and the time of the last one.
     pub(super) logs: &'a [(&'a String, (String, i64))],
     /// Every cluster, including this one.
-    pub(super) tabs: &'a [Tab],
-    /// This browser may act.
-    pub(super) acts: bool,
-    /// A script shows it, and updates the times itself.
+    pub(super) tabs: &'a [ClusterTab],
+    /// Whether this browser may submit commands.
+    pub(super) can_act: bool,
+    /// Whether the script displays this and updates the times itself.
     pub(super) live: bool,
-    /// For the page's forms. None in sections that a script replaces, and for a browser that may only read.
-    pub(super) stamp: Option<&'a Stamp>,
+    /// For the page's forms. `None` in sections that the script replaces, and for a read-only browser.
+    pub(super) form_token: Option<&'a FormToken>,
     /// The result of a form that was sent from this page.
-    pub(super) said: Option<&'a str>,
+    pub(super) flash: Option<&'a str>,
 }
 
-/// The new parts with which a script updates a page.
+/// The fragments with which the script updates a page.
 #[derive(Debug)]
-pub(super) struct Parts {
-    /// The look of the tab: a `main` without content.
-    pub(super) face: String,
+pub(super) struct PageUpdate {
+    /// The browser tab's title, icon and level, as an empty `main` element.
+    pub(super) chrome: String,
     /// The sections, by their ids.
     pub(super) sections: Vec<(&'static str, String)>,
 }
 
-/// The page that this state gives by itself: without history, tabs or forms.
+/// Renders a cluster page from `state` alone, without history, tabs or forms.
 #[must_use]
-pub fn of_state(watched: &Watched, state: &State) -> String {
-    cluster(&Scene {
+pub fn render_state(watched: &WatchedCluster, state: &ClusterStateJson) -> String {
+    render_cluster(&PageContext {
         watched,
         state,
-        quiet: None,
+        history: None,
         mode: OperatingMode::Observe,
-        age: Age { as_of_ms: state.as_of_ms, late: Duration::ZERO, tick: MonotonicTime(0), model: false },
-        window: Window::default(),
-        strips: Ok(&[]),
+        age: PageAge {
+            as_of_ms: state.as_of_ms,
+            loop_lag: Duration::ZERO,
+            monotonic: MonotonicTime(0),
+            simulated: false,
+        },
+        window: TimeWindow::default(),
+        strip_rows: Ok(&[]),
         records: &[],
         logs: &[],
         tabs: &[],
-        acts: false,
+        can_act: false,
         live: false,
-        stamp: None,
-        said: None,
+        form_token: None,
+        flash: None,
     })
 }
 
-/// A cluster's page.
-pub(super) fn cluster(scene: &Scene<'_>) -> String {
-    // The box of a run ends with the run: here when the page is loaded, and by the script while it is open.
-    let run = scene.said.and_then(|said| said.strip_suffix(super::act::UNDER_WAY));
-    let over = run.is_some() && run != now::run(scene);
-    let sections = sections(scene);
-    let place = |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
+pub(super) fn render_cluster(ctx: &PageContext<'_>) -> String {
+    // The flash message of a run disappears when the run ends: here on page load, and by the script while the page is
+    // open.
+    let run = ctx.flash.and_then(|flash| flash.strip_suffix(super::forms::STARTED_SUFFIX));
+    let run_finished = run.is_some() && run != next_steps::current_run_id(ctx);
+    let sections = sections(ctx);
+    let pick = |ids: &[&str]| html! { @for (id, section) in &sections { @if ids.contains(id) { (section) } } };
     let main = html! {
-        @if let Some(said) = scene.said.filter(|_| !over) { p.said role="status" data-said-of=[run] { (said) } }
-        (place(&["headline", "pauses"]))
+        @if let Some(flash) = ctx.flash.filter(|_| !run_finished) { p.said role="status" data-said-of=[run] { (flash) } }
+        (pick(&["headline", "pauses"]))
         div.split {
             div.lead {
-                div.card.to-do { (place(&["cause", now::ID])) }
-                div.card.quiet-day { (place(&["days", "outlook"])) }
+                div.card.to-do { (pick(&["cause", next_steps::SECTION_ID])) }
+                div.card.quiet-day { (pick(&["days", "outlook"])) }
             }
-            div.side { (place(&["grid", "strips"])) }
+            div.side { (pick(&["grid", "strips"])) }
         }
-        div.folds { (place(&["restoration", "why", "figures", "blocked", "limits", "advice", "timeline"])) }
-        (forms::section(scene))
+        div.folds { (pick(&["restoration", "why", "figures", "blocked", "limits", "advice", "timeline"])) }
+        (forms::section(ctx))
     };
-    let mode = if scene.state.only_observed.is_some() { OperatingMode::Observe } else { scene.mode };
-    let open = frame::Open { cluster: &scene.watched.name, window: scene.window };
-    frame::page(&scene.watched.name, scene.tabs, Some((scene.watched, mode)), scene.age, Some(open), &main)
+    let mode = if ctx.state.observe_only_reason.is_some() { OperatingMode::Observe } else { ctx.mode };
+    let open = layout::LiveScope { cluster: &ctx.watched.name, window: ctx.window };
+    layout::render_page(&ctx.watched.name, ctx.tabs, Some((ctx.watched, mode)), ctx.age, Some(open), &main)
 }
 
-/// The parts of that page that change.
-pub(super) fn parts(scene: &Scene<'_>) -> Parts {
-    let here = &scene.watched.name;
-    frame::parts(here, here, scene.tabs, scene.age, sections(scene))
+/// Renders the fragments of a cluster page that change.
+pub(super) fn cluster_update(ctx: &PageContext<'_>) -> PageUpdate {
+    let name = &ctx.watched.name;
+    layout::page_update(name, name, ctx.tabs, ctx.age, sections(ctx))
 }
 
 /// Every section that a script updates, in the order of the page.
-fn sections(scene: &Scene<'_>) -> Vec<(&'static str, Markup)> {
+fn sections(ctx: &PageContext<'_>) -> Vec<(&'static str, Markup)> {
     vec![
-        ("headline", headline::section(scene)),
-        ("pauses", forms::pauses(scene)),
-        ("cause", now::cause(scene)),
-        (now::ID, now::section(scene)),
-        ("days", days::section(scene)),
-        ("outlook", outlook::section(scene)),
-        ("grid", grid::section(scene)),
-        ("strips", strips::section(scene)),
-        ("restoration", restoration::section(scene)),
-        ("why", why::section(scene)),
-        ("figures", figures::section(scene)),
-        ("blocked", blocked::section(scene)),
-        ("limits", limits::section(scene)),
-        ("advice", why::advice(scene)),
-        ("timeline", timeline::section(scene)),
+        ("headline", headline::section(ctx)),
+        ("pauses", forms::pauses(ctx)),
+        ("cause", next_steps::cause_section(ctx)),
+        (next_steps::SECTION_ID, next_steps::section(ctx)),
+        ("days", uptime::section(ctx)),
+        ("outlook", outlook::section(ctx)),
+        ("grid", grid::section(ctx)),
+        ("strips", strips::section(ctx)),
+        ("restoration", restoration::section(ctx)),
+        ("why", causes::section(ctx)),
+        ("figures", node_metrics::section(ctx)),
+        ("blocked", blocked::section(ctx)),
+        ("limits", limits::section(ctx)),
+        ("advice", causes::advice(ctx)),
+        ("timeline", timeline::section(ctx)),
     ]
 }
 
-/// The state of a whole cluster with a sentence, for a list of clusters.
-pub(super) fn tab(watched: &Watched, mode: OperatingMode, status: Option<&ClusterStatus>) -> Tab {
-    let Headline { state: level, sentence, cause, since_ms, .. } = headline(watched.about(mode), status);
-    Tab { name: watched.name.clone(), level, sentence, cause, since_ms }
+/// Summarizes a cluster for the cluster list.
+pub(super) fn cluster_tab(watched: &WatchedCluster, mode: OperatingMode, status: Option<&ClusterStatus>) -> ClusterTab {
+    let ClusterHeadline { state: level, sentence, cause, since_ms, .. } =
+        build_headline(watched.text_context(mode), status);
+    ClusterTab { name: watched.name.clone(), level, sentence, cause, since_ms }
 }
 
 /// A section that a script replaces as a whole.
-fn live(id: &str, heading: &str, inside: &Markup) -> Markup {
+fn live_section(id: &str, heading: &str, content: &Markup) -> Markup {
     html! {
         section.card id=(id) aria-labelledby={ (id) "-heading" } data-live="" {
             h2 id={ (id) "-heading" } { (heading) }
-            (inside)
+            (content)
         }
     }
 }
 
-/// The same, folded until somebody opens it.
-fn live_fold(id: &str, summary: &Markup, inside: &Markup) -> Markup {
-    html! { section id=(id) data-live="" { (fold(&format!("{id}-fold"), summary, inside)) } }
+/// Like [`live_section`], but collapsed.
+fn live_details(id: &str, summary: &Markup, content: &Markup) -> Markup {
+    html! { section id=(id) data-live="" { (details(&format!("{id}-fold"), summary, content)) } }
 }
 
-fn fold(id: &str, summary: &Markup, inside: &Markup) -> Markup {
-    html! { details id=(id) { summary { (summary) } div.inside { (inside) } } }
+fn details(id: &str, summary: &Markup, content: &Markup) -> Markup {
+    html! { details id=(id) { summary { (summary) } div.inside { (content) } } }
 }
 
-/// The place of an empty section. A script fills it later.
-fn absent(id: &str) -> Markup {
+/// A hidden placeholder for an empty section, which the script may fill later.
+fn placeholder(id: &str) -> Markup {
     html! { section id=(id) data-live="" hidden="" {} }
 }

@@ -1,4 +1,4 @@
-//! For a quiet day: the last outage, the next certificate that expires, and the next risk.
+//! The outlook for a usable cluster: the last outage, the next certificate to expire, and the next risk.
 
 use std::time::Duration;
 
@@ -6,70 +6,72 @@ use defib_engine::finding::Severity;
 use maud::{Markup, html};
 
 use super::super::archive::DAY_MS;
-use super::{Scene, absent, address, words};
-use crate::api::{Open, Postmortem, State};
-use crate::report::titled;
+use super::{PageContext, components, placeholder, urls};
+use crate::api::{ClusterStateJson, IncidentReport, OpenFindingJson};
+use crate::report::finding_title;
 
-pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    let Some(quiet) = scene.quiet else { return absent("outlook") };
-    let now_ms = scene.age.as_of_ms;
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let Some(history) = ctx.history else { return placeholder("outlook") };
+    let now_ms = ctx.age.as_of_ms;
     html! {
         section #outlook data-live="" aria-label="Before and ahead" {
-            (last_outage(quiet.last_outage.as_deref(), scene))
-            (certificate(scene.state, now_ms))
-            (risk(scene.state))
+            (last_outage(history.last_outage.as_deref(), ctx))
+            (next_certificate(ctx.state, now_ms))
+            (next_risk(ctx.state))
         }
     }
 }
 
-fn fact(heading: &str, value: &Markup, more: &Markup) -> Markup {
-    html! { div.fact { h2 { (heading) } p.value { (value) } p.quiet { (more) } } }
+fn fact_card(heading: &str, value: &Markup, detail: &Markup) -> Markup {
+    html! { div.fact { h2 { (heading) } p.value { (value) } p.quiet { (detail) } } }
 }
 
-fn last_outage(report: Option<&Postmortem>, scene: &Scene<'_>) -> Markup {
+fn last_outage(report: Option<&IncidentReport>, ctx: &PageContext<'_>) -> Markup {
     const HEADING: &str = "Last outage";
-    let Some(report) = report else { return fact(HEADING, &html! { "None" }, &html! { "The journal has no outage." }) };
-    let lasted = (report.outage_ms > 0).then(|| words::length(Duration::from_millis(report.outage_ms)));
+    let Some(report) = report else {
+        return fact_card(HEADING, &html! { "None" }, &html! { "The journal has no outage." });
+    };
+    let duration = (report.outage_ms > 0).then(|| components::duration(Duration::from_millis(report.outage_ms)));
     let value = html! {
-        (words::ago(report.began_ms, scene.age, scene.live)) " ago" @if let Some(lasted) = lasted { ", for " (lasted) }
+        (components::ago(report.began_ms, ctx.age, ctx.live)) " ago" @if let Some(duration) = duration { ", for " (duration) }
     };
-    let more = html! {
-        @if let Some(root) = &report.root { "The cause was: " (title(&root.finding, [root.scope.as_str()])) ". " }
-        a href=(address::incident(&report.cluster, &report.incident)) { "Report of " (report.incident) }
+    let detail = html! {
+        @if let Some(root) = &report.root { "The cause was: " (scoped_title(&root.finding, [root.scope.as_str()])) ". " }
+        a href=(urls::incident(&report.cluster, &report.incident)) { "Report of " (report.incident) }
     };
-    fact(HEADING, &value, &more)
+    fact_card(HEADING, &value, &detail)
 }
 
-/// Other certificates are not among the figures. They open a finding a week before they expire.
-fn certificate(state: &State, now_ms: i64) -> Markup {
-    let all = state.figures.iter().filter_map(|(node, figures)| Some((figures.certificate_not_after_ms?, node)));
-    let Some((until_ms, node)) = all.min() else { return html! {} };
+/// Other certificates are not among the metrics. They open a finding a week before they expire.
+fn next_certificate(state: &ClusterStateJson, now_ms: i64) -> Markup {
+    let expiries = state.metrics.iter().filter_map(|(node, metrics)| Some((metrics.certificate_not_after_ms?, node)));
+    let Some((until_ms, node)) = expiries.min() else { return html! {} };
     let value = match until_ms.saturating_sub(now_ms) {
         ..=0 => "Expired".to_owned(),
         1..DAY_MS => "Expires within a day".to_owned(),
-        left_ms => format!("Expires in {}", words::counted(left_ms / DAY_MS, "day")),
+        left_ms => format!("Expires in {}", components::pluralize(left_ms / DAY_MS, "day")),
     };
-    let more = html! { "On " (node) ", valid until " (words::date(until_ms)) "." };
-    fact("Next API server certificate", &html! { (value) }, &more)
+    let detail = html! { "On " (node) ", valid until " (components::date(until_ms)) "." };
+    fact_card("Next API server certificate", &html! { (value) }, &detail)
 }
 
 /// The first risk that the headline does not name, or else the first advice.
-fn risk(state: &State) -> Markup {
+fn next_risk(state: &ClusterStateJson) -> Markup {
     const HEADING: &str = "Next risk";
-    let of = |class: Severity| state.findings.iter().filter(move |one| one.class == class.name());
-    let named = |one: &Open| {
-        let alike = state.findings.iter().filter(|other| other.key.finding == one.key.finding);
-        title(&one.key.finding, alike.map(|other| other.key.scope.as_str()))
+    let of_class = |class: Severity| state.findings.iter().filter(move |finding| finding.class == class.name());
+    let title_of = |finding: &OpenFindingJson| {
+        let same_rule = state.findings.iter().filter(|open| open.key.finding == finding.key.finding);
+        scoped_title(&finding.key.finding, same_rule.map(|open| open.key.scope.as_str()))
     };
-    let risks = of(Severity::Risk).filter(|one| !state.headline.sentence.contains(&named(one)));
-    let Some(first) = risks.chain(of(Severity::Advice)).next() else {
-        let none = if of(Severity::Risk).next().is_some() { "No other" } else { "None known" };
-        return fact(HEADING, &html! { (none) }, &html! { code { "defib audit" } " looks at the settings, too." });
+    let risks = of_class(Severity::Risk).filter(|finding| !state.headline.sentence.contains(&title_of(finding)));
+    let Some(first) = risks.chain(of_class(Severity::Advice)).next() else {
+        let none = if of_class(Severity::Risk).next().is_some() { "No other" } else { "None known" };
+        return fact_card(HEADING, &html! { (none) }, &html! { code { "defib audit" } " looks at the settings, too." });
     };
-    let more = html! { a href={ "/findings#" (first.key.finding) } { "What you can do about it" } };
-    fact(HEADING, &html! { span.long { (words::capital(&named(first))) } }, &more)
+    let detail = html! { a href={ "/findings#" (first.key.finding) } { "What you can do about it" } };
+    fact_card(HEADING, &html! { span.long { (components::capitalize(&title_of(first))) } }, &detail)
 }
 
-fn title<'a>(finding: &str, scopes: impl IntoIterator<Item = &'a str>) -> String {
-    titled(finding, &scopes.into_iter().filter(|scope| *scope != "cluster").collect::<Vec<_>>())
+fn scoped_title<'a>(finding: &str, scopes: impl IntoIterator<Item = &'a str>) -> String {
+    finding_title(finding, &scopes.into_iter().filter(|scope| *scope != "cluster").collect::<Vec<_>>())
 }

@@ -1,5 +1,5 @@
-//! The page of recovery. One card is on top: the action that defib recommends, or why it recommends none. Below it are
-//! the steps for people. Every other playbook is folded, with each check and its figures.
+//! The recovery page. The top card shows the action that defib recommends, or why it recommends none. The manual steps
+//! follow. All other playbooks are collapsed, with each check and its values.
 
 use defib_engine::action::ActionClass;
 use defib_engine::blocker::{self, UnblockCondition};
@@ -8,132 +8,147 @@ use defib_engine::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
 use maud::{Markup, html};
 
-use super::super::act::Wish;
-use super::deeds::Deed;
-use super::forms::{self, Stamp};
-use super::{Age, Tab, address, fold, frame, words};
-use crate::api::{About, Level, RECOVER, Watched, headline};
-use crate::hub::Settled;
-use crate::report::titled;
+use super::super::forms::RecoverOptions;
+use super::forms::{self, FormToken};
+use super::plan_description::PlanDescription;
+use super::{ClusterTab, PageAge, components, details, layout, urls};
+use crate::api::{HealthLevel, RECOVER_STEP_PREFIX, TextContext, WatchedCluster, build_headline};
+use crate::hub::HubSettings;
+use crate::report::finding_title;
 
 /// What all plans of a page share.
-struct Review<'a> {
+struct RecoveryPage<'a> {
     cluster: &'a str,
-    about: About<'a>,
+    context: TextContext<'a>,
     tick: MonotonicTime,
-    wish: Wish,
-    stamp: Option<&'a Stamp>,
+    options: RecoverOptions,
+    token: Option<&'a FormToken>,
 }
 
-/// A plan with its place in the preview, which makes the number of its form unique.
-type Placed<'a> = (usize, &'a RecoveryPlan);
+/// A plan with its index in the preview, which makes its form's nonce unique.
+type IndexedPlan<'a> = (usize, &'a RecoveryPlan);
 
 pub(in super::super) fn page(
-    (watched, settled): (&Watched, &Settled),
-    (tabs, age): (&[Tab], Age),
+    (watched, config): (&WatchedCluster, &HubSettings),
+    (tabs, age): (&[ClusterTab], PageAge),
     status: Option<&ClusterStatus>,
-    (preview, wish): (Result<&RecoveryPreview, &str>, Wish),
-    stamp: Option<&Stamp>,
+    (preview, options): (Result<&RecoveryPreview, &str>, RecoverOptions),
+    token: Option<&FormToken>,
 ) -> String {
-    let review = Review { cluster: &watched.name, about: watched.about(settled.mode), tick: age.tick, wish, stamp };
+    let review = RecoveryPage {
+        cluster: &watched.name,
+        context: watched.text_context(config.mode),
+        tick: age.monotonic,
+        options,
+        token,
+    };
     let plans = preview.map_or(&[][..], |preview| preview.plans.as_slice());
-    let first = nearest(plans, wish);
-    let rest = plans.iter().enumerate().filter(|(at, _)| first.is_none_or(|(first, _)| first != *at));
-    let (called, others): (Vec<Placed<'_>>, Vec<Placed<'_>>) = rest.partition(|(_, plan)| plan.trigger.is_some());
-    let headline = headline(review.about, status);
-    // The card on top stands for the step that calls defib.
-    let by_hand = headline.next.iter().filter(|step| first.is_none() || !step.starts_with(RECOVER));
-    let by_hand: Vec<&String> = by_hand.collect();
+    let first = best_plan(plans, options);
+    let rest = plans.iter().enumerate().filter(|(index, _)| first.is_none_or(|(first, _)| first != *index));
+    let (triggered, untriggered): (Vec<IndexedPlan<'_>>, Vec<IndexedPlan<'_>>) =
+        rest.partition(|(_, plan)| plan.trigger.is_some());
+    let headline = build_headline(review.context, status);
+    // The top card replaces the step that invokes defib.
+    let manual_steps =
+        headline.next_steps.iter().filter(|step| first.is_none() || !step.starts_with(RECOVER_STEP_PREFIX));
+    let manual_steps: Vec<&String> = manual_steps.collect();
     let main = html! {
         div.narrow {
             div.intro {
                 h1.title { "Recovery of " (watched.name) }
-                p { (words::sign(headline.state)) " " (headline.sentence) }
-                @if let Some(said) = wished(wish) { p.warning { "As it would be " (said) "." } }
+                p { (components::level_symbol(headline.state)) " " (headline.sentence) }
+                @if let Some(label) = options_label(options) { p.warning { "As it would be " (label) "." } }
             }
             section #recommended.card aria-label="What defib recommends" {
                 @match (preview, first) {
-                    (Err(why), _) => p.warning { (why) },
-                    (_, Some(first)) => (review.on_top(first, plans)),
+                    (Err(reason), _) => p.warning { (reason) },
+                    (_, Some(first)) => (review.top_card(first, plans)),
                     _ => {
                         h2.deed { "defib recommends no action" }
                         p { "No playbook repairs what defib sees now." }
                     }
                 }
             }
-            @if !by_hand.is_empty() {
-                section #by-hand.card { h2 { "What you can do yourself" } (words::steps(by_hand)) }
+            @if !manual_steps.is_empty() {
+                section #by-hand.card { h2 { "What you can do yourself" } (components::steps(manual_steps)) }
             }
             div.folds {
-                (review.folded("called", "more for what is wrong now", &called))
-                (review.folded("others", "more, which no open finding calls for", &others))
+                (review.collapsed_plans("called", "more for what is wrong now", &triggered))
+                (review.collapsed_plans("others", "more, which no open finding calls for", &untriggered))
             }
-            p { a href=(address::cluster(&watched.name)) { "Back, touch nothing" } }
+            p { a href=(urls::cluster(&watched.name)) { "Back, touch nothing" } }
         }
     };
-    frame::page("recovery", tabs, Some((watched, settled.mode)), age, None, &main)
+    layout::render_page("recovery", tabs, Some((watched, config.mode)), age, None, &main)
 }
 
-/// The first plan that repairs what is wrong and would run; else the one that is nearest to that. Saving logs repairs
-/// nothing, and defib never recommends to erase a node.
-fn nearest(plans: &[RecoveryPlan], wish: Wish) -> Option<Placed<'_>> {
-    let repairs = |(_, plan): &Placed<'_>| {
-        let elsewhere =
-            plan.check_results.blockers.iter().any(|hold| hold.unblock_condition == UnblockCondition::NotApplicable);
-        plan.trigger.is_some() && !elsewhere && ![ActionClass::Harmless, ActionClass::Erasing].contains(&plan.class)
+/// Returns the first plan that would run and repair the problem, or else the one closest to running. Saving logs
+/// repairs nothing, and defib never recommends erasing a node.
+fn best_plan(plans: &[RecoveryPlan], options: RecoverOptions) -> Option<IndexedPlan<'_>> {
+    let repairs = |(_, plan): &IndexedPlan<'_>| {
+        let not_applicable = plan
+            .check_results
+            .blockers
+            .iter()
+            .any(|blocker| blocker.unblock_condition == UnblockCondition::NotApplicable);
+        plan.trigger.is_some()
+            && !not_applicable
+            && ![ActionClass::Harmless, ActionClass::Erasing].contains(&plan.class)
     };
-    let distance = |(_, plan): &Placed<'_>| match plan.would_run() {
+    let distance = |(_, plan): &IndexedPlan<'_>| match plan.would_run() {
         true => None,
-        false => Some((would(plan, wish).is_none(), plan.class, plan.check_results.blockers.len())),
+        false => Some((unblocking_options(plan, options).is_none(), plan.class, plan.check_results.blockers.len())),
     };
     plans.iter().enumerate().filter(repairs).min_by_key(distance)
 }
 
-impl Review<'_> {
-    fn on_top(&self, (at, plan): Placed<'_>, all: &[RecoveryPlan]) -> Markup {
-        let alike = all.iter().filter(|one| one.playbook == plan.playbook && one.node != plan.node && one.would_run());
-        let alike: Vec<&str> = alike.map(|one| one.node.as_str()).collect();
+impl RecoveryPage<'_> {
+    fn top_card(&self, (index, plan): IndexedPlan<'_>, plans: &[RecoveryPlan]) -> Markup {
+        let siblings = plans
+            .iter()
+            .filter(|sibling| sibling.playbook == plan.playbook && sibling.node != plan.node && sibling.would_run());
+        let siblings: Vec<&str> = siblings.map(|sibling| sibling.node.as_str()).collect();
         html! {
             p.label { @if plan.would_run() { "defib recommends" } @else { "Nothing can run now. The nearest action:" } }
-            h2.deed { (Deed::of(plan).title) }
-            (self.facts(plan))
-            (self.decision((at, plan), true))
-            @if plan.would_run() && self.stamp.is_some() && !alike.is_empty() {
+            h2.deed { (PlanDescription::new(plan).title) }
+            (self.plan_facts(plan))
+            (self.action_area((index, plan), true))
+            @if plan.would_run() && self.token.is_some() && !siblings.is_empty() {
                 p.quiet {
-                    "This repairs only " (plan.node) ". It could also run on " (alike.join(", "))
+                    "This repairs only " (plan.node) ". It could also run on " (siblings.join(", "))
                     ": if the cluster is not healthy afterwards, come back to this page."
                 }
             }
-            (fold("checks", &html! { (plan.check_results.passed.len()) " safety checks passed" }, &passed(plan)))
+            (details("checks", &html! { (plan.check_results.passed.len()) " safety checks passed" }, &passed_checks(plan)))
         }
     }
 
-    fn folded(&self, id: &str, heading: &str, plans: &[Placed<'_>]) -> Markup {
-        let inside = html! {
-            @for &(at, plan) in plans {
+    fn collapsed_plans(&self, id: &str, heading: &str, plans: &[IndexedPlan<'_>]) -> Markup {
+        let content = html! {
+            @for &(index, plan) in plans {
                 details.review {
                     summary {
-                        (Deed::of(plan).title) " "
+                        (PlanDescription::new(plan).title) " "
                         span.quiet { (plan.playbook) @if !plan.would_run() { ", blocked" } }
                     }
-                    (self.facts(plan)) (self.decision((at, plan), false)) (passed(plan))
+                    (self.plan_facts(plan)) (self.action_area((index, plan), false)) (passed_checks(plan))
                 }
             }
         };
-        html! { @if !plans.is_empty() { section { (fold(id, &html! { (plans.len()) " " (heading) }, &inside)) } } }
+        html! { @if !plans.is_empty() { section { (details(id, &html! { (plans.len()) " " (heading) }, &content)) } } }
     }
 
-    /// Why, what it does, whether it can be undone, and what blocks it.
-    fn facts(&self, plan: &RecoveryPlan) -> Markup {
-        let Deed { does, undo, .. } = Deed::of(plan);
+    /// Renders why the plan applies, what it does, whether it can be undone, and what blocks it.
+    fn plan_facts(&self, plan: &RecoveryPlan) -> Markup {
+        let PlanDescription { effects, undo, .. } = PlanDescription::new(plan);
         html! {
             dl.facts {
                 @if let Some(key) = &plan.trigger {
                     @let node = key.subject.node().map_or("", String::as_str);
-                    dt { "Why" } dd { (words::capital(&titled(key.rule, &[node]))) "." }
+                    dt { "Why" } dd { (components::capitalize(&finding_title(key.rule, &[node]))) "." }
                 }
-                dt { "What it does" } dd { @for one in does { (words::typed(&words::capital(one))) ". " } }
-                dt { "Can it be undone?" } dd { (words::typed(&undo.join(" "))) }
+                dt { "What it does" } dd { @for effect in effects { (components::inline_code(&components::capitalize(effect))) ". " } }
+                dt { "Can it be undone?" } dd { (components::inline_code(&undo.join(" "))) }
                 @if !plan.proof.is_sufficient() {
                     dt { "Unproven" }
                     dd.warning { "It was tested only in simulation, never on a real etcd, kubelet and API server." }
@@ -141,8 +156,8 @@ impl Review<'_> {
                 @if !plan.would_run() {
                     dt { "Blocked by" }
                     dd {
-                        @for hold in &plan.check_results.blockers {
-                            p { (hold.reason) "; " (hold.unblock_condition.describe(self.tick)) " " code { (hold.check) } }
+                        @for blocker in &plan.check_results.blockers {
+                            p { (blocker.reason) "; " (blocker.unblock_condition.describe(self.tick)) " " code { (blocker.check) } }
                         }
                     }
                 }
@@ -150,25 +165,25 @@ impl Review<'_> {
         }
     }
 
-    /// The form that starts the plan. For a blocked plan: a link to the options that pass the block, if there are any.
-    fn decision(&self, (at, plan): Placed<'_>, recommended: bool) -> Markup {
-        match (plan.would_run(), self.stamp, would(plan, self.wish)) {
-            (true, Some(stamp), _) => {
-                let stamp = Stamp { number: format!("{}-{at}", stamp.number), ..stamp.clone() };
-                self.run(plan, &stamp, recommended)
+    /// Renders the form that starts the plan. For a blocked plan, links to the options that would unblock it, if any.
+    fn action_area(&self, (index, plan): IndexedPlan<'_>, recommended: bool) -> Markup {
+        match (plan.would_run(), self.token, unblocking_options(plan, self.options)) {
+            (true, Some(token), _) => {
+                let token = FormToken { nonce: format!("{}-{index}", token.nonce), ..token.clone() };
+                self.run_form(plan, &token, recommended)
             }
-            (true, None, _) if recommended && self.wish == Wish::default() => html! {
+            (true, None, _) if recommended && self.options == RecoverOptions::default() => html! {
                 div.shell {
                     p { b { "To start it, run this on defib's host. " } "It shows the plan, and asks first." }
-                    (words::command(&self.about.command("defib recover"), true))
-                    (forms::looks())
+                    (components::command(&self.context.command("defib recover"), true))
+                    (forms::read_only_notice())
                 }
             },
-            (true, None, _) => forms::looks(),
-            (false, _, Some(more)) => html! {
+            (true, None, _) => forms::read_only_notice(),
+            (false, _, Some(needed)) => html! {
                 p {
-                    a.button href={ (address::recovery(self.cluster)) (more.query()) } {
-                        "Review it " (wished(more).unwrap_or_default())
+                    a.button href={ (urls::recovery(self.cluster)) (needed.query_string()) } {
+                        "Review it " (options_label(needed).unwrap_or_default())
                     }
                 }
             },
@@ -176,28 +191,28 @@ impl Review<'_> {
         }
     }
 
-    fn run(&self, plan: &RecoveryPlan, stamp: &Stamp, recommended: bool) -> Markup {
-        let inside = html! {
-            (forms::hidden("playbook", &plan.playbook))
-            (forms::hidden("node", &plan.node))
-            (forms::hidden("plan", &plan.fingerprint))
-            @for name in self.wish.fields() { (forms::hidden(name, "yes")) }
+    fn run_form(&self, plan: &RecoveryPlan, token: &FormToken, recommended: bool) -> Markup {
+        let content = html! {
+            (forms::hidden_input("playbook", &plan.playbook))
+            (forms::hidden_input("node", &plan.node))
+            (forms::hidden_input("plan", &plan.fingerprint))
+            @for name in self.options.fields() { (forms::hidden_input(name, "yes")) }
             label {
                 "Type " (plan.node) " to confirm "
                 input name="confirm" required="" autocomplete="off" autocapitalize="none" size="12";
             }
-            button.primary[recommended] type="submit" { (Deed::of(plan).title) }
+            button.primary[recommended] type="submit" { (PlanDescription::new(plan).title) }
         };
-        forms::form(self.cluster, "recover", stamp, &inside)
+        forms::command_form(self.cluster, "recover", token, &content)
     }
 }
 
-/// The playbook in its own words, and the checks that passed.
-fn passed(plan: &RecoveryPlan) -> Markup {
+/// Renders the checks that passed, and the playbook's steps, limits and success condition.
+fn passed_checks(plan: &RecoveryPlan) -> Markup {
     html! {
         ul.holds {
             @for (check, text) in &plan.check_results.passed {
-                li { (words::sign(Level::Well)) " " code { (check) } ": " (text) }
+                li { (components::level_symbol(HealthLevel::Healthy)) " " code { (check) } ": " (text) }
             }
         }
         p.quiet {
@@ -207,9 +222,9 @@ fn passed(plan: &RecoveryPlan) -> Markup {
     }
 }
 
-/// The options in words; none if there are none.
-fn wished(wish: Wish) -> Option<&'static str> {
-    match (wish.waive_for, wish.pass_limits) {
+/// Describes the enabled options. `None` if there are none.
+fn options_label(options: RecoverOptions) -> Option<&'static str> {
+    match (options.waive_for, options.pass_limits) {
         (false, false) => None,
         (true, false) => Some("without waiting"),
         (false, true) => Some("past the limits"),
@@ -217,15 +232,15 @@ fn wished(wish: Wish) -> Option<&'static str> {
     }
 }
 
-/// The options with which nothing would block the plan, as far as is known; none if no option helps.
-fn would(plan: &RecoveryPlan, wish: Wish) -> Option<Wish> {
-    let mut more = wish;
-    for hold in &plan.check_results.blockers {
-        match (hold.check, &hold.unblock_condition) {
-            (blocker::WHEN_CONDITION, UnblockCondition::At(_)) => more.waive_for = true,
-            (blocker::BUDGET_GUARD, UnblockCondition::At(_)) => more.pass_limits = true,
+/// Returns the options with which no known blocker would remain. `None` if no option helps.
+fn unblocking_options(plan: &RecoveryPlan, options: RecoverOptions) -> Option<RecoverOptions> {
+    let mut needed = options;
+    for blocker in &plan.check_results.blockers {
+        match (blocker.check, &blocker.unblock_condition) {
+            (blocker::WHEN_CONDITION, UnblockCondition::At(_)) => needed.waive_for = true,
+            (blocker::BUDGET_GUARD, UnblockCondition::At(_)) => needed.pass_limits = true,
             _ => return None,
         }
     }
-    (more != wish).then_some(more)
+    (needed != options).then_some(needed)
 }

@@ -3,10 +3,10 @@
 use defib_base::wall_clock;
 use maud::{Markup, html};
 
-use super::{Scene, absent, live_fold};
+use super::{PageContext, live_details, placeholder};
 
-pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    let Some(plan) = &scene.state.restoration else { return absent("restoration") };
-    let inside = html! { pre tabindex="0" { (plan.lines(wall_clock::format_date_time).join("\n")) } };
-    live_fold("restoration", &html! { "If quorum cannot come back: restore etcd" }, &inside)
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let Some(plan) = &ctx.state.restore_plan else { return placeholder("restoration") };
+    let content = html! { pre tabindex="0" { (plan.render_lines(wall_clock::format_date_time).join("\n")) } };
+    live_details("restoration", &html! { "If quorum cannot come back: restore etcd" }, &content)
 }

@@ -1,6 +1,6 @@
-//! The pages of a healthy, a degraded and an unjudged cluster, and of a cluster whose names all contain HTML.
+//! Tests the pages of a healthy, a degraded and an unevaluated cluster, and of a cluster whose names all contain HTML.
 
-mod first;
+mod above_the_fold;
 
 use defib_engine::blocker::{Blocker, CheckResults, UnblockCondition};
 use defib_engine::finding::{FindingKey, FindingSubject, Severity, StackLayer};
@@ -16,29 +16,29 @@ use defib_engine::time::{ClockReading, UnixMs};
 use defib_journal::RecordBody;
 use serde_json::json;
 
-use super::super::act::Wish;
+use super::super::forms::RecoverOptions;
 use super::*;
-use crate::api::{Frame, state};
-use crate::hub::Settled;
+use crate::api::{StateContext, build_cluster_state};
+use crate::hub::HubSettings;
 
 const NOW_MS: i64 = 1_795_662_847_000;
 
-fn watched() -> Watched {
-    Watched {
+fn watched() -> WatchedCluster {
+    WatchedCluster {
         name: "prod".to_owned(),
         nodes: ["cp1", "cp2", "cp3"].map(str::to_owned).to_vec(),
         addresses: ["192.0.2.11", "192.0.2.12", "192.0.2.13"].map(str::to_owned).to_vec(),
         servers: ["192.0.2.11:6443", "192.0.2.12:6443", "192.0.2.13:6443"].map(str::to_owned).to_vec(),
         vip: Some("192.0.2.100:6443".to_owned()),
         talos: true,
-        armed: vec!["restart-kubelet".to_owned()],
-        beside: false,
+        allowed_playbooks: vec!["restart-kubelet".to_owned()],
+        has_other_clusters: false,
         owner: None,
         runbook: None,
     }
 }
 
-fn said(text: &str) -> ReasonMessage {
+fn reason(text: &str) -> ReasonMessage {
     ReasonMessage::new("{text}", vec![("text", MessageValue::Text(text.to_owned()))])
 }
 
@@ -96,12 +96,12 @@ fn outage() -> ClusterStatus {
         open_count: 1,
         first_opened_at: MonotonicTime(740_000),
     };
-    let hold = |check, text: &str, lifts| Blocker { check, reason: said(text), unblock_condition: lifts };
-    let decision = |node: &str, holds| PlaybookDecision {
+    let blocker = |check, text: &str, unblock_condition| Blocker { check, reason: reason(text), unblock_condition };
+    let decision = |node: &str, blockers| PlaybookDecision {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
         finding: key("apiserver-down", Some(node)),
-        check_results: CheckResults { passed: vec![("fresh", said("7 probes, the oldest 2.1s"))], blockers: holds },
+        check_results: CheckResults { passed: vec![("fresh", reason("7 probes, the oldest 2.1s"))], blockers },
         proof: PlaybookProof::Unproven,
     };
     ClusterStatus {
@@ -117,16 +117,16 @@ fn outage() -> ClusterStatus {
         }],
         incidents: vec![incident],
         decisions: vec![
-            decision("cp1", vec![hold("authority", "mode observe", UnblockCondition::OperatorChange)]),
+            decision("cp1", vec![blocker("authority", "mode observe", UnblockCondition::OperatorChange)]),
             decision(
                 "cp2",
                 vec![
-                    hold(
+                    blocker(
                         "quorum",
                         "1 of 3 members serves, 2 are needed",
                         UnblockCondition::FindingCloses("etcd-quorum-lost"),
                     ),
-                    hold("budget", "cp2 2 of 2 per 1h used", UnblockCondition::At(MonotonicTime(2_340_000))),
+                    blocker("budget", "cp2 2 of 2 per 1h used", UnblockCondition::At(MonotonicTime(2_340_000))),
                 ],
             ),
         ],
@@ -170,58 +170,65 @@ fn rows() -> Vec<RecordRow> {
     rows
 }
 
-/// Builds the scene that every page test shows, and passes it to `show`.
-fn scene<T>(
-    (watched, status): (&Watched, Option<&ClusterStatus>),
+/// Builds the context that the page tests share, and passes it to `render`.
+fn with_context<T>(
+    (watched, status): (&WatchedCluster, Option<&ClusterStatus>),
     rows: &[RecordRow],
-    late: Duration,
-    show: impl FnOnce(Scene<'_>) -> T,
+    loop_lag: Duration,
+    render: impl FnOnce(PageContext<'_>) -> T,
 ) -> T {
-    let age = Age { as_of_ms: NOW_MS, late, tick: MonotonicTime(900_000), model: false };
-    let tabs = [tab(watched, OperatingMode::Observe, status)];
-    let frame = Frame {
-        watched: Watched { talos: true, ..watched.clone() },
+    let age = PageAge { as_of_ms: NOW_MS, loop_lag, monotonic: MonotonicTime(900_000), simulated: false };
+    let tabs = [cluster_tab(watched, OperatingMode::Observe, status)];
+    let frame = StateContext {
+        cluster: WatchedCluster { talos: true, ..watched.clone() },
         as_of_ms: NOW_MS,
-        age_ms: u64::try_from(late.as_millis()).unwrap(),
-        now: age.tick,
-        ..Frame::default()
+        age_ms: u64::try_from(loop_lag.as_millis()).unwrap(),
+        now: age.monotonic,
+        ..StateContext::default()
     };
-    show(Scene {
+    render(PageContext {
         watched,
-        state: &state(frame, status),
-        quiet: None,
+        state: &build_cluster_state(frame, status),
+        history: None,
         mode: OperatingMode::Observe,
         age,
-        window: Window::default(),
-        strips: Ok(rows),
+        window: TimeWindow::default(),
+        strip_rows: Ok(rows),
         records: rows,
         logs: &[],
         tabs: &tabs,
-        acts: true,
+        can_act: true,
         live: false,
-        stamp: None,
-        said: None,
+        form_token: None,
+        flash: None,
     })
 }
 
-fn shown(watched: &Watched, status: Option<&ClusterStatus>, rows: &[RecordRow], late: Duration) -> String {
-    let stamp = stamp();
-    scene((watched, status), rows, late, |scene| cluster(&Scene { stamp: Some(&stamp), ..scene }))
+fn render_page(
+    watched: &WatchedCluster,
+    status: Option<&ClusterStatus>,
+    rows: &[RecordRow],
+    loop_lag: Duration,
+) -> String {
+    let token = form_token();
+    with_context((watched, status), rows, loop_lag, |ctx| {
+        render_cluster(&PageContext { form_token: Some(&token), ..ctx })
+    })
 }
 
-fn stamp() -> Stamp {
-    Stamp { token: "secret".to_owned(), number: "n1".to_owned() }
+fn form_token() -> FormToken {
+    FormToken { csrf_token: "secret".to_owned(), nonce: "n1".to_owned() }
 }
 
 /// The text of a page without its markup.
-fn read(page: &str) -> String {
+fn strip_tags(page: &str) -> String {
     let mut text = String::new();
-    let mut inside = false;
-    for letter in page.chars() {
-        match letter {
-            '<' => inside = true,
-            '>' => inside = false,
-            letter if !inside => text.push(letter),
+    let mut in_tag = false;
+    for ch in page.chars() {
+        match ch {
+            '<' => in_tag = true,
+            '>' => in_tag = false,
+            ch if !in_tag => text.push(ch),
             _ => {}
         }
     }
@@ -229,9 +236,9 @@ fn read(page: &str) -> String {
 }
 
 #[test]
-fn a_healthy_cluster_is_said_to_be_healthy_with_the_time_of_saying() {
-    let page = shown(&watched(), Some(&healthy()), &rows(), Duration::ZERO);
-    let text = read(&page);
+fn healthy_page_shows_state_and_timestamp() {
+    let page = render_page(&watched(), Some(&healthy()), &rows(), Duration::ZERO);
+    let text = strip_tags(&page);
     assert!(text.contains("✓ Healthy Everything that is watched answers"), "{text}");
     assert!(text.contains("as of 03:14:07Z"), "{text}");
     assert!(text.contains("vip✓ ok"), "{text}");
@@ -247,9 +254,9 @@ fn a_healthy_cluster_is_said_to_be_healthy_with_the_time_of_saying() {
 
 #[test]
 fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
-    let page = shown(&watched(), Some(&outage()), &rows(), Duration::ZERO);
-    let text = read(&page);
-    for words in [
+    let page = render_page(&watched(), Some(&outage()), &rows(), Duration::ZERO);
+    let text = strip_tags(&page);
+    for expected in [
         "✗ Outage The API cannot be reached at 192.0.2.100:6443: etcd has no quorum.",
         "Cause ",
         ": no answer on any path for 2m40s",
@@ -263,43 +270,43 @@ fn an_outage_names_its_root_since_when_and_why_nothing_is_done() {
         "? unknown",
         "cp3: apiserver-down cannot be checked: the containers: response timed out",
     ] {
-        assert!(text.contains(words), "{words:?} is not in {text}");
+        assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
     let order = ["vip-lost", "apiserver-crash-looping", "etcd-quorum-lost", "machine-unreachable"];
     let tree = page.split("class=\"tree\"").nth(1).unwrap();
-    let places: Vec<_> = order.iter().map(|rule| tree.find(&format!("<code>{rule}</code>")).unwrap()).collect();
-    assert!(places.is_sorted(), "causes stand beneath what they explain: {places:?}");
+    let positions: Vec<_> = order.iter().map(|rule| tree.find(&format!("<code>{rule}</code>")).unwrap()).collect();
+    assert!(positions.is_sorted(), "causes stand beneath what they explain: {positions:?}");
     assert_eq!(tree.matches("the cause</b>").count(), 1);
-    let page = scene((&watched(), Some(&outage())), &rows(), Duration::ZERO, |scene| {
-        cluster(&Scene { window: Window::Quarter, ..scene })
+    let page = with_context((&watched(), Some(&outage())), &rows(), Duration::ZERO, |ctx| {
+        render_cluster(&PageContext { window: TimeWindow::FifteenMinutes, ..ctx })
     });
     assert!(page.contains("etcd: outage for 2m40s, unknown for 10s, well for 9m15s, not observed for 2m55s"));
     assert!(page.contains("03:13:07Z restart-service kubelet done"));
 }
 
 #[test]
-fn what_is_not_judged_or_not_told_is_never_green() {
-    let unjudged = shown(&watched(), None, &[], Duration::ZERO);
-    assert!(read(&unjudged).contains("? Unknown Not judged yet"));
-    assert!(!unjudged.contains(r#"<td class="well""#));
-    let only = ClusterStatus { unknown: outage().unknown, ..healthy() };
-    let page = shown(&watched(), Some(&only), &rows(), Duration::ZERO);
-    let text = read(&page);
+fn unevaluated_or_unknown_is_never_green() {
+    let unevaluated = render_page(&watched(), None, &[], Duration::ZERO);
+    assert!(strip_tags(&unevaluated).contains("? Unknown Not judged yet"));
+    assert!(!unevaluated.contains(r#"<td class="well""#));
+    let unknown_only = ClusterStatus { unknown: outage().unknown, ..healthy() };
+    let page = render_page(&watched(), Some(&unknown_only), &rows(), Duration::ZERO);
+    let text = strip_tags(&page);
     assert!(text.contains("? Unknown Whether people can use the cluster is not known: the containers"), "{text}");
     assert_eq!(page.matches(r#"<td class="unknown""#).count(), 1);
 }
 
 #[test]
-fn a_page_that_is_old_says_so_itself() {
-    let page = shown(&watched(), Some(&healthy()), &rows(), Duration::from_secs(30));
+fn stale_page_shows_warning() {
+    let page = render_page(&watched(), Some(&healthy()), &rows(), Duration::from_secs(30));
     assert!(
-        read(&page).contains("✗ Stale: the daemon&#39;s loop has not gone round since 2026-11-26T03:14:07Z"),
+        strip_tags(&page).contains("✗ Stale: the daemon&#39;s loop has not gone round since 2026-11-26T03:14:07Z"),
         "{page}"
     );
 }
 
 #[test]
-fn a_run_is_shown_while_it_goes() {
+fn run_is_shown_while_in_progress() {
     let run = RunStatus {
         id: "R-3".into(),
         playbook: "restart-kubelet".into(),
@@ -309,19 +316,21 @@ fn a_run_is_shown_while_it_goes() {
         starts_at: None,
         modifies_node: true,
     };
-    let said = "R-3 is under way";
+    let flash = "R-3 is under way";
     let page = |run| {
         let status = ClusterStatus { run, ..outage() };
-        scene((&watched(), Some(&status)), &[], Duration::ZERO, |scene| cluster(&Scene { said: Some(said), ..scene }))
+        with_context((&watched(), Some(&status)), &[], Duration::ZERO, |ctx| {
+            render_cluster(&PageContext { flash: Some(flash), ..ctx })
+        })
     };
     let (during, after) = (page(Some(run)), page(None));
-    assert!(read(&during).contains("restart-kubelet on cp1 (R-3) acts."));
-    assert!(during.contains(said) && !after.contains(said));
+    assert!(strip_tags(&during).contains("restart-kubelet on cp1 (R-3) acts."));
+    assert!(during.contains(flash) && !after.contains(flash));
     assert!(during.contains(r#"data-said-of="R-3""#) && during.contains(r#"data-run="R-3""#), "for the script");
 }
 
 #[test]
-fn whose_copy_to_go_on_from_is_shown_while_quorum_is_lost_with_every_address() {
+fn shows_restore_commands_while_quorum_is_lost() {
     use defib_engine::restoration::{EtcdCopySource, EtcdDataCopy, EtcdRestorePlan};
     let copy =
         |node: &str, source| EtcdDataCopy { node: node.into(), last_index: Some((1_200, UnixMs(NOW_MS))), source };
@@ -336,16 +345,19 @@ fn whose_copy_to_go_on_from_is_shown_while_quorum_is_lost_with_every_address() {
         restore_from: Ok("cp1".into()),
     };
     let status = ClusterStatus { restore_plan: Some(restoration), ..outage() };
-    let page = read(&shown(&watched(), Some(&status), &[], Duration::ZERO));
+    let page = strip_tags(&render_page(&watched(), Some(&status), &[], Duration::ZERO));
     assert!(page.contains("If quorum cannot come back"), "{page}");
     assert!(page.contains("talosctl -n 192.0.2.11 -e 192.0.2.11 etcd snapshot ./etcd-cp1.db"), "{page}");
-    assert!(!read(&shown(&watched(), Some(&outage()), &[], Duration::ZERO)).contains("If quorum cannot come back"));
+    assert!(
+        !strip_tags(&render_page(&watched(), Some(&outage()), &[], Duration::ZERO))
+            .contains("If quorum cannot come back")
+    );
 }
 
 #[test]
-fn no_name_and_no_evidence_is_ever_markup() {
+fn escapes_names_and_evidence() {
     const HOSTILE: &str = "<script>alert(1)</script>\"'><img src=x onerror=alert(2)>";
-    let watched = Watched {
+    let watched = WatchedCluster {
         name: HOSTILE.to_owned(),
         nodes: vec![HOSTILE.to_owned()],
         vip: Some(HOSTILE.to_owned()),
@@ -364,14 +376,14 @@ fn no_name_and_no_evidence_is_ever_markup() {
     }
     for decision in &mut status.decisions {
         (decision.playbook, decision.node) = (HOSTILE.to_owned(), HOSTILE.to_owned());
-        decision.check_results.passed.push(("fresh", said(HOSTILE)));
+        decision.check_results.passed.push(("fresh", reason(HOSTILE)));
         decision.check_results.blockers.push(Blocker {
             check: "quorum",
-            reason: said(HOSTILE),
+            reason: reason(HOSTILE),
             unblock_condition: UnblockCondition::OperatorChange,
         });
     }
-    status.unknown[0].reason = said(HOSTILE).into();
+    status.unknown[0].reason = reason(HOSTILE).into();
     status.run = Some(RunStatus {
         id: HOSTILE.into(),
         playbook: HOSTILE.into(),
@@ -389,19 +401,22 @@ fn no_name_and_no_evidence_is_ever_markup() {
         row.body = RecordBody::from_columns(&row.kind, &row.json);
     }
     rows.push(RecordRow::from_columns(11, NOW_MS, "prod", HOSTILE, json!({"text": HOSTILE})));
-    let tabs = [tab(&watched, OperatingMode::Observe, Some(&status)), tab(&watched, OperatingMode::Observe, None)];
-    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: false };
-    let whole = shown(&watched, Some(&status), &rows, Duration::ZERO);
-    let live = scene((&watched, Some(&status)), &rows, Duration::ZERO, |scene| parts(&scene));
-    let live = live.sections.into_iter().map(|(_, text)| text).chain([live.face]).collect();
-    for page in [whole, live, overview(&tabs, &Days::new(), age), message(HOSTILE, HOSTILE, "/", false)] {
+    let tabs = [
+        cluster_tab(&watched, OperatingMode::Observe, Some(&status)),
+        cluster_tab(&watched, OperatingMode::Observe, None),
+    ];
+    let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false };
+    let full_page = render_page(&watched, Some(&status), &rows, Duration::ZERO);
+    let live = with_context((&watched, Some(&status)), &rows, Duration::ZERO, |ctx| cluster_update(&ctx));
+    let live = live.sections.into_iter().map(|(_, text)| text).chain([live.chrome]).collect();
+    for page in [full_page, live, overview(&tabs, &DaysByCluster::new(), age), message(HOSTILE, HOSTILE, "/", false)] {
         assert!(!page.contains("<img") && !page.contains("<script>") && !page.contains("\"'>"), "{page}");
         assert!(page.contains("&lt;script&gt;alert(1)&lt;/script&gt;"));
     }
 }
 
 #[test]
-fn what_nobody_sees_is_shown_on_the_page() {
+fn invisible_characters_are_made_visible() {
     let page = message("a\u{202e}b", "x' onload='y\" onload=\"z&\u{0}\u{1b}", "/\u{200b}\"", false);
     assert!(page.contains("<h1>a\\u202eb</h1>"), "{page}");
     assert!(page.contains("<p>x&#39; onload=&#39;y&quot; onload=&quot;z&amp;\\u0000\\u001b</p>"), "{page}");
@@ -409,25 +424,26 @@ fn what_nobody_sees_is_shown_on_the_page() {
 }
 
 #[test]
-fn every_page_of_a_model_says_so() {
-    let tabs = [tab(&watched(), OperatingMode::Observe, Some(&healthy()))];
-    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: true };
-    for page in [overview(&tabs, &Days::new(), age), message("Not here", "There is no such page.", "/", true)] {
-        assert!(page.contains(crate::api::MODEL), "{page}");
+fn simulated_pages_show_banner() {
+    let tabs = [cluster_tab(&watched(), OperatingMode::Observe, Some(&healthy()))];
+    let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: true };
+    for page in [overview(&tabs, &DaysByCluster::new(), age), message("Not here", "There is no such page.", "/", true)]
+    {
+        assert!(page.contains(crate::api::SIMULATION_NOTICE), "{page}");
     }
-    assert!(!overview(&tabs, &Days::new(), Age { model: false, ..age }).contains("MODEL"));
+    assert!(!overview(&tabs, &DaysByCluster::new(), PageAge { simulated: false, ..age }).contains("MODEL"));
 }
 
 #[test]
-fn several_clusters_stand_worst_first() {
-    let other = Watched { name: "home".to_owned(), ..watched() };
+fn clusters_are_sorted_worst_first() {
+    let home = WatchedCluster { name: "home".to_owned(), ..watched() };
     let tabs = [
-        tab(&other, OperatingMode::Observe, Some(&healthy())),
-        tab(&watched(), OperatingMode::Observe, Some(&outage())),
+        cluster_tab(&home, OperatingMode::Observe, Some(&healthy())),
+        cluster_tab(&watched(), OperatingMode::Observe, Some(&outage())),
     ];
-    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: false };
-    let page = overview(&tabs, &Days::new(), age);
-    assert!(read(&page).contains("2 clusters: 1 outage, 1 healthy"));
+    let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false };
+    let page = overview(&tabs, &DaysByCluster::new(), age);
+    assert!(strip_tags(&page).contains("2 clusters: 1 outage, 1 healthy"));
     let list = page.split("<ul class=\"overview\">").nth(1).unwrap();
     assert!(list.find("/clusters/prod").unwrap() < list.find("/clusters/home").unwrap());
 }
@@ -443,18 +459,18 @@ fn a_pause_is_shown_with_its_author_its_reason_and_its_end() {
         until: Some(UnixMs(NOW_MS + 600_000)),
     };
     let status = ClusterStatus { pauses: vec![pause], ..healthy() };
-    let page = shown(&watched(), Some(&status), &[], Duration::ZERO);
-    let said = "Paused by ann@ops &lt;b&gt;: host &lt;i&gt;maintenance&lt;/i&gt;; since 03:13:07Z, until 03:24:07Z";
-    assert!(read(&page).contains(said), "{page}");
+    let page = render_page(&watched(), Some(&status), &[], Duration::ZERO);
+    let expected = "Paused by ann@ops &lt;b&gt;: host &lt;i&gt;maintenance&lt;/i&gt;; since 03:13:07Z, until 03:24:07Z";
+    assert!(strip_tags(&page).contains(expected), "{page}");
     assert!(page.contains(r#"form="resume">Resume prod"#) && page.contains(r#"<form id="resume""#));
-    let calm = shown(&watched(), Some(&healthy()), &[], Duration::ZERO);
-    assert!(!calm.contains("Resume prod") && calm.contains("Pause prod"));
+    let unpaused = render_page(&watched(), Some(&healthy()), &[], Duration::ZERO);
+    assert!(!unpaused.contains("Resume prod") && unpaused.contains("Pause prod"));
 }
 
 #[test]
-fn a_review_offers_only_what_no_guard_holds() {
+fn recovery_page_offers_only_unblocked_plans() {
     use defib_engine::command::{RecoveryPlan, RecoveryPreview};
-    let plan = |node: &str, held: Option<(&'static str, UnblockCondition)>| RecoveryPlan {
+    let plan = |node: &str, blocked_by: Option<(&'static str, UnblockCondition)>| RecoveryPlan {
         playbook: "restart-kubelet".to_owned(),
         node: node.to_owned(),
         trigger: Some(key("apiserver-crash-looping", Some(node))),
@@ -462,9 +478,9 @@ fn a_review_offers_only_what_no_guard_holds() {
         class: defib_engine::action::ActionClass::Service,
         proof: PlaybookProof::Unproven,
         check_results: CheckResults {
-            passed: vec![("fresh", said("7 probes"))],
-            blockers: held
-                .map(|(check, lifts)| Blocker { check, reason: said("no room"), unblock_condition: lifts })
+            passed: vec![("fresh", reason("7 probes"))],
+            blockers: blocked_by
+                .map(|(check, unblock_condition)| Blocker { check, reason: reason("no room"), unblock_condition })
                 .into_iter()
                 .collect(),
         },
@@ -481,12 +497,12 @@ fn a_review_offers_only_what_no_guard_holds() {
         plan("cp5", Some(("when", later))),
     ];
     let preview = RecoveryPreview { cluster: "prod".to_owned(), plans };
-    let settled = Settled::default();
-    let age = Age { as_of_ms: NOW_MS, late: Duration::ZERO, tick: MonotonicTime(0), model: false };
-    let page = |wish, stamp: Option<&Stamp>| {
-        review((&watched(), &settled), (&[], age), Some(&outage()), (Ok(&preview), wish), stamp)
+    let config = HubSettings::default();
+    let age = PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false };
+    let page = |options, token: Option<&FormToken>| {
+        review((&watched(), &config), (&[], age), Some(&outage()), (Ok(&preview), options), token)
     };
-    let first = page(Wish::default(), Some(&stamp()));
+    let first = page(RecoverOptions::default(), Some(&form_token()));
     assert_eq!(first.matches(r#"action="/clusters/prod/recover""#).count(), 1, "{first}");
     assert!(first.contains("Type cp1 to confirm") && !first.contains("Type cp3 to confirm"));
     assert!(first.contains(r#"href="/clusters/prod/recover?pass_limits=yes""#), "cp3, reviewed as it would be done");
@@ -494,28 +510,28 @@ fn a_review_offers_only_what_no_guard_holds() {
     assert_eq!(first.matches("Blocked: no button can pass these checks.").count(), 2, "cp2 and cp4");
     assert!(!first.contains("data-cluster"), "a form that is being filled in is not swapped");
 
-    let wish = Wish { waive_for: true, pass_limits: true };
-    let wished = page(wish, Some(&stamp()));
-    assert!(wished.contains("As it would be without waiting and past the limits."));
-    let posted = |name: &str| wished.contains(&format!(r#"<input type="hidden" name="{name}" value="yes">"#));
+    let options = RecoverOptions { waive_for: true, pass_limits: true };
+    let with_options = page(options, Some(&form_token()));
+    assert!(with_options.contains("As it would be without waiting and past the limits."));
+    let posted = |name: &str| with_options.contains(&format!(r#"<input type="hidden" name="{name}" value="yes">"#));
     assert!(posted("waive_for") && posted("pass_limits"), "what was reviewed is what is asked for");
 
-    let looking = page(Wish::default(), None);
-    assert!(!looking.contains("<form") && !looking.contains("secret") && looking.contains("defib dashboard"));
+    let read_only = page(RecoverOptions::default(), None);
+    assert!(!read_only.contains("<form") && !read_only.contains("secret") && read_only.contains("defib dashboard"));
     let refused = review(
-        (&watched(), &settled),
+        (&watched(), &config),
         (&[], age),
         None,
-        (Err("the daemon is ending"), Wish::default()),
-        Some(&stamp()),
+        (Err("the daemon is ending"), RecoverOptions::default()),
+        Some(&form_token()),
     );
     assert!(refused.contains("the daemon is ending"));
 }
 
 #[test]
-fn the_limits_are_gauges_with_figures_in_words() {
+fn limits_are_gauges_with_text() {
     let hour = Duration::from_secs(3600);
-    let one = |subject, used, room_at, exhausted| LimitUsage {
+    let limit = |subject, used, room_at, exhausted| LimitUsage {
         playbook: "restart-kubelet".to_owned(),
         subject,
         used,
@@ -526,13 +542,13 @@ fn the_limits_are_gauges_with_figures_in_words() {
     };
     let node = |name: &str| FindingSubject::Node(name.to_owned());
     let limits = vec![
-        one(FindingSubject::Cluster, 1, None, false),
-        one(node("cp1"), 3, Some(MonotonicTime(2_340_000)), false),
-        one(node("cp2"), 0, None, false),
-        one(node("cp3"), 1, None, true),
+        limit(FindingSubject::Cluster, 1, None, false),
+        limit(node("cp1"), 3, Some(MonotonicTime(2_340_000)), false),
+        limit(node("cp2"), 0, None, false),
+        limit(node("cp3"), 1, None, true),
     ];
     let status = ClusterStatus { limits: limits.into(), ..healthy() };
-    let page = shown(&watched(), Some(&status), &[], Duration::ZERO);
+    let page = render_page(&watched(), Some(&status), &[], Duration::ZERO);
     let gauge = |class: &str, text: &str, value: u32, scope: &str| {
         let meter =
             format!(r#"<meter min="0" max="2" value="{value}" aria-label="restart-kubelet {scope}: runs used">"#);
@@ -546,48 +562,50 @@ fn the_limits_are_gauges_with_figures_in_words() {
 }
 
 #[test]
-fn the_address_stands_on_its_holder_where_the_certificate_tells() {
+fn vip_is_shown_under_its_holder() {
     let row = |status: &ClusterStatus| {
-        let page = shown(&watched(), Some(status), &[], Duration::ZERO);
-        read(page.split(r#"<tr class="vip">"#).nth(1).unwrap().split("</tr>").next().unwrap())
+        let page = render_page(&watched(), Some(status), &[], Duration::ZERO);
+        strip_tags(page.split(r#"<tr class="vip">"#).nth(1).unwrap().split("</tr>").next().unwrap())
     };
-    let held = ClusterStatus { vip_holder: Some("cp2".to_owned()), ..healthy() };
-    assert_eq!(row(&held), "vip–✓ ok on cp2–");
+    let with_holder = ClusterStatus { vip_holder: Some("cp2".to_owned()), ..healthy() };
+    assert_eq!(row(&with_holder), "vip–✓ ok on cp2–");
     assert_eq!(row(&healthy()), "vip✓ ok");
 }
 
 #[test]
-fn the_way_past_a_dead_address_is_said_with_its_node_and_since_when() {
+fn direct_route_shows_node_and_start() {
     use defib_engine::route::ApiRoute;
     let since = Some(UnixMs(NOW_MS - 60_000));
     let direct = ApiRoute { direct: true, direct_since: since, ready: vec!["cp2".to_owned()], suspect: Vec::new() };
-    let text = |route| read(&shown(&watched(), Some(&ClusterStatus { route, ..outage() }), &[], Duration::ZERO));
-    let said = "Route directly to cp2, since 03:13:07Z, until the VIP has been well for 30s.";
-    assert!(text(direct.clone()).contains(said));
+    let text =
+        |route| strip_tags(&render_page(&watched(), Some(&ClusterStatus { route, ..outage() }), &[], Duration::ZERO));
+    let expected = "Route directly to cp2, since 03:13:07Z, until the VIP has been well for 30s.";
+    assert!(text(direct.clone()).contains(expected));
     assert!(text(ApiRoute { ready: Vec::new(), ..direct }).contains("past the VIP, but no API server is ready"));
     assert!(!text(ApiRoute::default()).contains("Route "));
 }
 
 #[test]
-fn what_is_being_done_is_what_nothing_holds() {
-    let doing = |holds: Vec<Blocker>| {
+fn activity_text_reflects_blockers() {
+    let doing = |blockers: Vec<Blocker>| {
         let mut status = outage();
         status.decisions.truncate(1);
-        status.decisions[0].check_results.blockers = holds;
-        headline(watched().about(OperatingMode::Act), Some(&status)).doing
+        status.decisions[0].check_results.blockers = blockers;
+        build_headline(watched().text_context(OperatingMode::Act), Some(&status)).activity
     };
-    let hold = |check| Blocker { check, reason: said("it is so"), unblock_condition: UnblockCondition::OperatorChange };
+    let blocker =
+        |check| Blocker { check, reason: reason("it is so"), unblock_condition: UnblockCondition::OperatorChange };
     assert_eq!(doing(vec![]), "about to run restart-kubelet (unproven) on cp1.");
     assert_eq!(
-        doing(vec![hold("authority")]),
+        doing(vec![blocker("authority")]),
         "nothing by itself. restart-kubelet (unproven) on cp1 is ready to run, but it is so. `defib recover` runs it once."
     );
     let blocked = "does not run restart-kubelet (unproven) on cp1 now: it is so.";
-    assert_eq!(doing(vec![hold("quorum")]), blocked);
+    assert_eq!(doing(vec![blocker("quorum")]), blocked);
 }
 
 #[test]
-fn what_a_script_swaps_is_the_same_until_something_changes_and_carries_no_secret() {
+fn live_sections_are_stable_and_contain_no_token() {
     let pause = defib_engine::pause::ClusterPause {
         kind: defib_engine::pause::PauseKind::Command,
         blocks_from: defib_engine::action::ActionClass::Harmless,
@@ -597,16 +615,20 @@ fn what_a_script_swaps_is_the_same_until_something_changes_and_carries_no_secret
         until: None,
     };
     let status = ClusterStatus { pauses: vec![pause], ..outage() };
-    let stamp = stamp();
+    let token = form_token();
     let at = |seconds: i64| {
-        scene((&watched(), Some(&status)), &rows(), Duration::ZERO, |scene| {
-            let age = Age { as_of_ms: NOW_MS + seconds * 1_000, ..scene.age };
-            parts(&Scene { live: true, age, stamp: Some(&stamp), ..scene })
+        with_context((&watched(), Some(&status)), &rows(), Duration::ZERO, |ctx| {
+            let age = PageAge { as_of_ms: NOW_MS + seconds * 1_000, ..ctx.age };
+            cluster_update(&PageContext { live: true, age, form_token: Some(&token), ..ctx })
         })
     };
     let first = at(0);
     assert_eq!(first.sections, at(2).sections, "a script counts the times on");
-    let all: String = first.sections.into_iter().map(|(_, text)| text).collect();
-    assert!(all.contains("Resume prod") && !all.contains("secret") && !all.contains("<form"), "{all}");
-    assert!(first.face.starts_with("<main class=\"outage\" data-title=\"✗ Outage · prod · defib\""), "{}", first.face);
+    let html: String = first.sections.into_iter().map(|(_, text)| text).collect();
+    assert!(html.contains("Resume prod") && !html.contains("secret") && !html.contains("<form"), "{html}");
+    assert!(
+        first.chrome.starts_with("<main class=\"outage\" data-title=\"✗ Outage · prod · defib\""),
+        "{}",
+        first.chrome
+    );
 }

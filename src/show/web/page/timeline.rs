@@ -1,5 +1,5 @@
-//! What happened, the newest first, in the journal's words. A finding that comes and goes is listed once, because the
-//! strips show each time. `defib history` has everything.
+//! The event list, newest first, in the journal's wording. An intermittent finding is listed once, because the strips
+//! show each occurrence. `defib history` has everything.
 
 use std::borrow::Cow;
 
@@ -7,19 +7,17 @@ use defib_journal::body::FindingBody;
 use defib_journal::{RecordBody, RecordRow};
 use maud::{Markup, html};
 
-use super::{Scene, live_fold, words};
-use crate::past::{News, Past};
-use crate::report::{line, titled};
+use super::{PageContext, components, live_details};
+use crate::history::{JournalHistory, NotableEvent};
+use crate::report::{finding_title, line};
 
-/// The greatest number of lines.
-const LINES_MAX: usize = 30;
+const MAX_LINES: usize = 30;
 /// A finding that was already reported within this time is not shown again.
-const KNOWN_FOR_MS: i64 = 10 * 60 * 1_000;
+const DEDUP_WINDOW_MS: i64 = 10 * 60 * 1_000;
 /// The same finding on another node within this time is added to the same line.
-const TOGETHER_MS: i64 = 10_000;
+const MERGE_WINDOW_MS: i64 = 10_000;
 
-/// One line.
-struct Entry<'a> {
+struct EventListEntry<'a> {
     at_ms: i64,
     label: Cow<'static, str>,
     /// The finding that was raised, with its nodes.
@@ -27,19 +25,19 @@ struct Entry<'a> {
     text: String,
 }
 
-pub(super) fn section(scene: &Scene<'_>) -> Markup {
-    let story = story(scene.records);
-    let inside = html! {
-        @if story.is_empty() {
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let entries = build_entries(ctx.records);
+    let content = html! {
+        @if entries.is_empty() {
             p.quiet { "Nothing yet." }
         } @else {
             ol.timeline {
-                @for one in story.iter().rev().take(LINES_MAX) {
-                    li class=(one.label) {
-                        (words::time(one.at_ms)) b.label { (one.label) }
+                @for entry in entries.iter().rev().take(MAX_LINES) {
+                    li class=(entry.label) {
+                        (components::time(entry.at_ms)) b.label { (entry.label) }
                         span.text {
-                            @if let Some((finding, nodes)) = &one.raised { (titled(finding, nodes)) ": " }
-                            (one.text)
+                            @if let Some((finding, nodes)) = &entry.raised { (finding_title(finding, nodes)) ": " }
+                            (entry.text)
                         }
                     }
                 }
@@ -47,37 +45,38 @@ pub(super) fn section(scene: &Scene<'_>) -> Markup {
             p.quiet { "All of it: " code { "defib history" } }
         }
     };
-    let newest = story.last().map(|one| html! { " " span.quiet { "last at " (words::time(one.at_ms)) } });
-    live_fold("timeline", &html! { "What happened" (newest.unwrap_or_default()) }, &inside)
+    let newest = entries.last().map(|entry| html! { " " span.quiet { "last at " (components::time(entry.at_ms)) } });
+    live_details("timeline", &html! { "What happened" (newest.unwrap_or_default()) }, &content)
 }
 
 /// The lines for these rows. The rows are newest first, the lines oldest first.
-fn story(rows: &[RecordRow]) -> Vec<Entry<'_>> {
-    let mut story: Vec<Entry<'_>> = Vec::new();
-    let mut past = Past::default();
+fn build_entries(rows: &[RecordRow]) -> Vec<EventListEntry<'_>> {
+    let mut entries: Vec<EventListEntry<'_>> = Vec::new();
+    let mut history = JournalHistory::default();
     for row in rows.iter().rev() {
-        let news = past.follow(row.into(), &row.cluster, &row.body);
+        let event = history.apply_and_prune(row.into(), &row.cluster, &row.body);
         match &row.body {
             RecordBody::Finding(FindingBody { finding, scope, text, .. }) => {
-                let Some(News::Found { last_ms }) = news else { continue };
-                if last_ms.is_some_and(|at_ms| row.at_ms - at_ms < KNOWN_FOR_MS) {
+                let Some(NotableEvent::FindingRaised { last_seen_ms: last_ms }) = event else { continue };
+                if last_ms.is_some_and(|at_ms| row.at_ms - at_ms < DEDUP_WINDOW_MS) {
                     continue;
                 }
                 let node = if scope == "cluster" { "" } else { scope.as_str() };
-                let same = story.iter_mut().rev().take_while(|one| row.at_ms - one.at_ms < TOGETHER_MS);
-                let mut same = same.filter_map(|one| one.raised.as_mut()).filter(|(name, _)| *name == finding.as_str());
+                let same = entries.iter_mut().rev().take_while(|entry| row.at_ms - entry.at_ms < MERGE_WINDOW_MS);
+                let mut same =
+                    same.filter_map(|entry| entry.raised.as_mut()).filter(|(name, _)| *name == finding.as_str());
                 if let Some((_, nodes)) = same.next() {
                     nodes.push(node);
                     continue;
                 }
                 let (label, raised) = (Cow::Borrowed("finding"), Some((finding.as_str(), vec![node])));
-                story.push(Entry { at_ms: row.at_ms, label, raised, text: text.clone() });
+                entries.push(EventListEntry { at_ms: row.at_ms, label, raised, text: text.clone() });
             }
             body => {
-                let Some(line::Line { label, text }) = line::of(body) else { continue };
-                story.push(Entry { at_ms: row.at_ms, label, raised: None, text });
+                let Some(line::RecordLine { label, text }) = line::from_body(body) else { continue };
+                entries.push(EventListEntry { at_ms: row.at_ms, label, raised: None, text });
             }
         }
     }
-    story
+    entries
 }

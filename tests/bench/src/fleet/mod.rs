@@ -131,7 +131,7 @@ fn raised(journal: &Path) -> Result<BTreeMap<String, usize>, Trouble> {
     let mut raised = BTreeMap::new();
     for row in JournalReader::open(journal)?.recent_records(ROWS, None, &["finding"])?.rows {
         if let RecordBody::Finding(FindingBody { finding, change: ConditionChange::Raised, .. }) = row.body
-            && defib::api::Level::of_rule(&finding).is_some()
+            && defib::api::HealthLevel::from_rule(&finding).is_some()
         {
             *raised.entry(finding).or_default() += 1;
         }

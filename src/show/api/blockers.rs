@@ -1,0 +1,172 @@
+//! Deduplicates and ranks the blockers of playbooks. Several checks often wait for the same condition.
+
+use std::cmp::Reverse;
+
+use defib_engine::blocker::AUTHORITY_GUARD;
+use defib_engine::diagnosis::ETCD_QUORUM_LOST;
+use defib_engine::observation::ProbeKind;
+use defib_engine::proof::PlaybookProof;
+use defib_engine::status::{ClusterStatus, PlaybookDecision};
+use defib_engine::time::MonotonicTime;
+
+use super::{BlockerJson, PlaybookPlanJson, UnblockCategory, UnblockConditionJson, decision_to_json};
+
+/// Returns every playbook that an open finding triggers, closest to running first.
+#[must_use]
+pub(super) fn ranked_plans(status: &ClusterStatus, now: MonotonicTime) -> Vec<PlaybookPlanJson> {
+    let to_plan = |decision| {
+        let converted = decision_to_json(decision, now);
+        PlaybookPlanJson {
+            inapplicable: decision.proof == PlaybookProof::Harmless || is_inapplicable(&converted.blockers),
+            ..converted
+        }
+    };
+    // When a cause ends, its consequences end, too.
+    let is_consequence = |decision: &PlaybookDecision| {
+        status.findings.iter().any(|finding| finding.key == decision.finding && !finding.explained_by.is_empty())
+    };
+    let mut plans: Vec<(bool, PlaybookPlanJson)> =
+        status.decisions.iter().map(|decision| (is_consequence(decision), to_plan(decision))).collect();
+    plans.sort_by_key(|(is_consequence, plan)| {
+        (
+            plan.inapplicable,
+            !plan.would_run,
+            blocker_counts(&plan.blockers),
+            *is_consequence,
+            longest_wait_ms(&plan.blockers),
+        )
+    });
+    plans.into_iter().map(|(_, plan)| plan).collect()
+}
+
+/// Returns whether the playbook is not expected to run here: it is not allowed, or has nothing to do on this node.
+#[must_use]
+pub fn is_inapplicable(blockers: &[BlockerJson]) -> bool {
+    blockers
+        .iter()
+        .any(|blocker| matches!(blocker.until, UnblockConditionJson::AnotherNode | UnblockConditionJson::Allowed))
+}
+
+/// Counts the blockers that need an operator, a change, or only time. Measures how far a playbook is from running.
+#[must_use]
+pub fn blocker_counts(blockers: &[BlockerJson]) -> [usize; 3] {
+    let distinct = distinct_blockers(blockers);
+    [UnblockCategory::Operator, UnblockCategory::Change, UnblockCategory::Time]
+        .map(|category| distinct.iter().filter(|blocker| blocker.unblocked_by == category).count())
+}
+
+/// Returns the longest wait among the time-based blockers.
+fn longest_wait_ms(blockers: &[BlockerJson]) -> u64 {
+    blockers.iter().map(remaining_ms).max().unwrap_or(0)
+}
+
+/// Returns the remaining time of a time-based blocker, or 0 for any other.
+fn remaining_ms(blocker: &BlockerJson) -> u64 {
+    if let UnblockConditionJson::Time { in_ms } = blocker.until { in_ms } else { 0 }
+}
+
+/// Returns one blocker per distinct cause, hardest to clear first. Excludes a missing permission.
+#[must_use]
+pub fn distinct_blockers(blockers: &[BlockerJson]) -> Vec<&BlockerJson> {
+    let waits_for_quorum = |blocker: &BlockerJson| matches!(&blocker.until, UnblockConditionJson::FindingClears { finding } if finding == ETCD_QUORUM_LOST);
+    let no_quorum = blockers.iter().any(waits_for_quorum);
+    let mut distinct: Vec<(&str, &BlockerJson)> = Vec::new();
+    for blocker in blockers.iter().filter(|blocker| blocker.check != AUTHORITY_GUARD) {
+        let cause = blocker_cause(blocker, no_quorum);
+        if !distinct.iter().any(|(known, _)| *known == cause) {
+            distinct.push((cause, blocker));
+        }
+    }
+    distinct.sort_by_key(|(_, blocker)| Reverse((blocker.unblocked_by, remaining_ms(blocker))));
+    distinct.into_iter().map(|(_, blocker)| blocker).collect()
+}
+
+/// Selects one blocker to display per playbook: the one that most playbooks share, then the hardest to clear.
+#[must_use]
+pub fn display_blockers<'a>(per_playbook: &[&'a [BlockerJson]]) -> Vec<Option<&'a BlockerJson>> {
+    let per_playbook: Vec<Vec<&BlockerJson>> =
+        per_playbook.iter().map(|blockers| distinct_blockers(blockers)).collect();
+    let share_count = |blocker: &BlockerJson| {
+        per_playbook.iter().filter(|blockers| blockers.iter().any(|candidate| candidate.text == blocker.text)).count()
+    };
+    // `max_by_key` returns the last of equals, so the hardest, which is first, must come last.
+    per_playbook
+        .iter()
+        .map(|blockers| blockers.iter().rev().max_by_key(|blocker| share_count(blocker)).copied())
+        .collect()
+}
+
+/// Returns what the blocker waits for: a finding to clear, a probe source to respond, or else its own check.
+fn blocker_cause(blocker: &BlockerJson, no_quorum: bool) -> &str {
+    match &blocker.until {
+        UnblockConditionJson::FindingClears { finding } => finding,
+        // Without quorum no member serves a linearizable read.
+        UnblockConditionJson::ProbeSucceeds { probe }
+            if no_quorum && probe == ProbeKind::EtcdReadLinearizable.name() =>
+        {
+            ETCD_QUORUM_LOST
+        }
+        UnblockConditionJson::ProbeSucceeds { probe } | UnblockConditionJson::Configured { probe } => {
+            probe.split('.').next().unwrap_or(probe)
+        }
+        _ => &blocker.check,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::blocker::{Blocker, UnblockCondition};
+    use defib_engine::reason::ReasonMessage;
+
+    use super::*;
+
+    fn make_blockers(checks: &[(&'static str, UnblockCondition)]) -> Vec<BlockerJson> {
+        let make_blocker = |(check, condition): &(&'static str, UnblockCondition)| Blocker {
+            check,
+            reason: ReasonMessage::new("why", Vec::new()),
+            unblock_condition: condition.clone(),
+        };
+        checks.iter().map(|check| super::super::blocker_to_json(&make_blocker(check), MonotonicTime(0))).collect()
+    }
+
+    #[test]
+    fn checks_with_the_same_cause_count_as_one_blocker() {
+        let read = UnblockCondition::FreshProbe(ProbeKind::EtcdReadLinearizable);
+        let kubelet = make_blockers(&[
+            ("when", UnblockCondition::At(MonotonicTime(8_000))),
+            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST)),
+            ("etcd-member-serving", read.clone()),
+        ]);
+        assert_eq!(
+            distinct_blockers(&kubelet).iter().map(|blocker| blocker.check.as_str()).collect::<Vec<_>>(),
+            ["quorum", "when"]
+        );
+        let vip = make_blockers(&[
+            ("quorum", UnblockCondition::FindingCloses(ETCD_QUORUM_LOST)),
+            ("apiserver-ready", UnblockCondition::FreshProbe(ProbeKind::Apiserver)),
+        ]);
+        assert!(blocker_counts(&kubelet) < blocker_counts(&vip), "time passes by itself");
+        assert_eq!(
+            blocker_counts(&make_blockers(&[
+                ("authority", UnblockCondition::OperatorChange),
+                ("etcd-member-serving", read)
+            ])),
+            [0, 1, 0]
+        );
+        let unresponsive = [ProbeKind::TalosServices, ProbeKind::TalosIdentity, ProbeKind::TalosMachine];
+        let unresponsive = unresponsive.map(|kind| ("identity", UnblockCondition::FreshProbe(kind)));
+        assert_eq!(distinct_blockers(&make_blockers(&unresponsive)).len(), 1, "one machine that does not answer");
+    }
+
+    #[test]
+    fn disallowed_or_other_node_playbook_is_inapplicable() {
+        assert!(
+            is_inapplicable(&make_blockers(&[("authority", UnblockCondition::PlaybookAllowed)]))
+                && is_inapplicable(&make_blockers(&[("heir", UnblockCondition::NotApplicable)]))
+        );
+        assert!(!is_inapplicable(&make_blockers(&[
+            ("authority", UnblockCondition::OperatorChange),
+            ("quorum", UnblockCondition::NodeStateChange)
+        ])));
+    }
+}

@@ -1,0 +1,35 @@
+//! What defib could do with credentials that the configuration does not name.
+
+use defib_engine::observation::ProbeRequirement;
+use serde::Serialize;
+
+/// A credential that is not configured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename = "Missing")]
+pub struct MissingCredential {
+    /// Its key in the configuration.
+    pub credential: &'static str,
+    /// What defib could find out or do with it.
+    #[serde(rename = "adds")]
+    pub enables: &'static str,
+}
+
+const OPTIONAL_CREDENTIALS: [(ProbeRequirement, MissingCredential); 3] = [
+    (
+        ProbeRequirement::Kubernetes,
+        MissingCredential { credential: "kubernetes", enables: "whether each API server is ready" },
+    ),
+    (
+        ProbeRequirement::Etcd,
+        MissingCredential { credential: "etcd", enables: "etcd's quorum first hand, its disks, and snapshots" },
+    ),
+    (
+        ProbeRequirement::Talos,
+        MissingCredential { credential: "talos", enables: "why an API server ended, and the right to repair" },
+    ),
+];
+
+/// The credentials that are not configured, the most useful first.
+pub fn missing_credentials(is_configured: impl Fn(ProbeRequirement) -> bool) -> Vec<MissingCredential> {
+    OPTIONAL_CREDENTIALS.into_iter().filter(|(needs, _)| !is_configured(*needs)).map(|(_, missing)| missing).collect()
+}

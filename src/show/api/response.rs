@@ -1,0 +1,148 @@
+//! The daemon's response to a command, and the plans that it offers.
+
+use defib_engine::command::{CommandReply, RecoveryPlan, RecoveryPreview};
+use defib_engine::time::MonotonicTime;
+use serde::{Deserialize, Serialize};
+
+use super::{API_VERSION, BlockerJson, FindingKeyJson, PassedCheckJson};
+
+/// The response to a command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Answer")]
+pub struct CommandResponse {
+    /// [`API_VERSION`].
+    pub version: u32,
+    /// The response is about a simulated cluster.
+    #[serde(default)]
+    #[serde(rename = "model")]
+    pub simulated: bool,
+    /// The kind of response.
+    #[serde(rename = "answer")]
+    pub outcome: CommandOutcome,
+    /// The response as a sentence.
+    pub text: String,
+    /// The run that was started.
+    pub run: Option<String>,
+    /// The plans, those that would run first at the top; empty if the command did not ask for plans.
+    pub plans: Vec<OfferedPlanJson>,
+}
+
+/// The kind of a command response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[serde(rename = "Said")]
+pub enum CommandOutcome {
+    /// Done, and durable.
+    Done,
+    /// A preview of the plans.
+    Preview,
+    /// A run was started.
+    Started,
+    /// A check blocks the run.
+    #[serde(rename = "held")]
+    Blocked,
+    /// The plan is no longer the one that the operator saw.
+    #[serde(rename = "changed")]
+    PlanChanged,
+    /// There was nothing to do.
+    #[serde(rename = "nothing")]
+    NothingToDo,
+    /// The command cannot be carried out as given.
+    Refused,
+    /// No response came in time: the command may have been carried out.
+    Unknown,
+}
+
+/// What one playbook would do on one node, or what blocks it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Offer")]
+pub struct OfferedPlanJson {
+    /// The playbook.
+    pub playbook: String,
+    /// The node.
+    pub node: String,
+    /// The open finding that triggers this playbook, or null if there is none.
+    #[serde(rename = "called_for")]
+    pub trigger: Option<FindingKeyJson>,
+    /// The playbook's actions, in order.
+    pub steps: Vec<String>,
+    /// How much harm the actions can do: `harmless`, `service` or `disruptive`.
+    pub class: String,
+    /// Nothing blocks it.
+    #[serde(rename = "would")]
+    pub would_run: bool,
+    /// It was never tested on real components.
+    #[serde(default)]
+    pub unproven: bool,
+    /// The checks that passed.
+    pub passed: Vec<PassedCheckJson>,
+    /// The checks that block it.
+    #[serde(rename = "holds")]
+    pub blockers: Vec<BlockerJson>,
+    /// The runs that the limits still allow.
+    pub limits: String,
+    /// How defib would check that it helped.
+    pub verify: String,
+    /// Stays equal while the plan stays the same.
+    pub fingerprint: String,
+}
+
+impl CommandResponse {
+    /// Converts a reply of the engine. Times are relative to `now`.
+    #[must_use]
+    pub fn from_reply(reply: &CommandReply, now: MonotonicTime) -> CommandResponse {
+        let without_plans = |outcome, text: &str| CommandResponse {
+            version: API_VERSION,
+            simulated: false,
+            outcome,
+            text: text.to_owned(),
+            run: None,
+            plans: Vec::new(),
+        };
+        let with_plans = |outcome, text: &str, preview: &RecoveryPreview| CommandResponse {
+            plans: preview_to_json(preview, now),
+            ..without_plans(outcome, text)
+        };
+        match reply {
+            CommandReply::Done(text) => without_plans(CommandOutcome::Done, text),
+            CommandReply::NothingToDo(text) => without_plans(CommandOutcome::NothingToDo, text),
+            CommandReply::Refused(text) => without_plans(CommandOutcome::Refused, text),
+            CommandReply::Started { run } => CommandResponse {
+                run: Some(run.clone()),
+                ..without_plans(CommandOutcome::Started, &format!("run {run} is under way"))
+            },
+            CommandReply::Preview(preview) => with_plans(CommandOutcome::Preview, "", preview),
+            CommandReply::Blocked(preview) => {
+                with_plans(CommandOutcome::Blocked, "nothing was begun: a check holds", preview)
+            }
+            CommandReply::PlanChanged(preview) => {
+                with_plans(CommandOutcome::PlanChanged, "nothing was begun: the plan has changed", preview)
+            }
+        }
+    }
+}
+
+/// Converts all plans of a preview, in order.
+#[must_use]
+pub fn preview_to_json(preview: &RecoveryPreview, now: MonotonicTime) -> Vec<OfferedPlanJson> {
+    preview.plans.iter().map(|plan| plan_to_json(plan, now)).collect()
+}
+
+fn plan_to_json(plan: &RecoveryPlan, now: MonotonicTime) -> OfferedPlanJson {
+    let RecoveryPlan { playbook, node, trigger, steps, class, proof, check_results, limits, verify, fingerprint } =
+        plan;
+    OfferedPlanJson {
+        playbook: playbook.clone(),
+        node: node.clone(),
+        trigger: trigger.as_ref().map(FindingKeyJson::from),
+        steps: steps.clone(),
+        class: class.to_string(),
+        would_run: plan.would_run(),
+        unproven: !proof.is_sufficient(),
+        passed: check_results.passed.iter().map(super::passed_check_to_json).collect(),
+        blockers: check_results.blockers.iter().map(|blocker| super::blocker_to_json(blocker, now)).collect(),
+        limits: limits.clone(),
+        verify: verify.clone(),
+        fingerprint: fingerprint.clone(),
+    }
+}

@@ -1,0 +1,260 @@
+//! The commands with which an operator restores etcd after quorum loss. defib displays them and never runs them.
+//!
+//! The Talos commands are from its "Disaster Recovery" documentation. Does not decide whether to restore.
+
+use std::collections::BTreeMap;
+
+use defib_engine::restoration::{self, EtcdCopySource};
+use serde::{Deserialize, Serialize};
+
+/// How an operator would restore etcd.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Restoration")]
+pub struct RestorePlanJson {
+    /// What to do before restoring anything, in a sentence.
+    #[serde(rename = "first")]
+    pub first_step: String,
+    /// Every voter's copy of the data, the one with the highest index first.
+    pub copies: Vec<EtcdDataCopyJson>,
+    /// The node whose copy should be restored; none: see `refused`.
+    #[serde(rename = "from")]
+    pub source_node: Option<String>,
+    /// Why no copy is named.
+    #[serde(rename = "refused")]
+    pub refusal: Option<String>,
+    /// The commands, in order; empty if no copy is named.
+    pub commands: Vec<RestoreCommand>,
+}
+
+/// A voter's copy of the data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Copy")]
+pub struct EtcdDataCopyJson {
+    /// The voter's node.
+    pub node: String,
+    /// The last raft index that its member reported; null: it never answered.
+    pub index: Option<u64>,
+    /// When it reported the index; Unix milliseconds.
+    #[serde(rename = "heard_ms")]
+    pub reported_ms: Option<i64>,
+    /// How to get the copy: `member` (it answers), `machine` (its file can be copied), `nowhere`.
+    pub source: String,
+}
+
+/// A command with its purpose.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Typed")]
+pub struct RestoreCommand {
+    /// The purpose.
+    pub purpose: String,
+    /// The command.
+    pub command: String,
+}
+
+/// Builds the restore plan. `addresses` maps node names to addresses. The commands differ without `talos`.
+#[must_use]
+pub(crate) fn build_restore_plan(
+    plan: &restoration::EtcdRestorePlan,
+    addresses: &BTreeMap<&str, &str>,
+    talos: bool,
+) -> RestorePlanJson {
+    let to_json = |to_json: &restoration::EtcdDataCopy| EtcdDataCopyJson {
+        node: to_json.node.clone(),
+        index: to_json.last_index.map(|(index, _)| index),
+        reported_ms: to_json.last_index.map(|(_, at)| at.0),
+        source: to_json.source.name().to_owned(),
+    };
+    let best = plan.restore_from.as_ref().ok().and_then(|source| plan.copies.iter().find(|copy| copy.node == *source));
+    RestorePlanJson {
+        first_step: describe_first_step(plan),
+        copies: plan.copies.iter().map(to_json).collect(),
+        source_node: best.map(|best| best.node.clone()),
+        refusal: plan.restore_from.as_ref().err().cloned(),
+        commands: match best {
+            Some(best) if talos => talos_commands(best, &plan.copies, addresses),
+            Some(best) => manual_commands(best),
+            None => Vec::new(),
+        },
+    }
+}
+
+fn describe_first_step(plan: &restoration::EtcdRestorePlan) -> String {
+    let nodes = match (plan.missing_voters, plan.unresponsive.len()) {
+        (missing, unresponsive) if missing > unresponsive => "the voters that defib.yaml does not name".to_owned(),
+        (missing, unresponsive) if missing == unresponsive => plan.unresponsive.join(" and "),
+        (1, _) => format!("{}; one is enough", plan.unresponsive.join(" or ")),
+        (missing, _) => format!("{missing} of {}", plan.unresponsive.join(", ")),
+    };
+    format!("Repair {nodes}. Then etcd recovers by itself and loses nothing.")
+}
+
+fn talos_commands(
+    best: &restoration::EtcdDataCopy,
+    copies: &[restoration::EtcdDataCopy],
+    addresses: &BTreeMap<&str, &str>,
+) -> Vec<RestoreCommand> {
+    let address = |node: &str| addresses.get(node).copied().unwrap_or(node).to_owned();
+    let source_address = address(&best.node);
+    let all_addresses: Vec<String> = copies.iter().map(|copy| address(&copy.node)).collect();
+    let new_command = |purpose: String, command: String| RestoreCommand { purpose, command };
+    let backup_command = |copy: &restoration::EtcdDataCopy| {
+        let (node, address) = (&copy.node, address(&copy.node));
+        let command = match copy.source {
+            EtcdCopySource::Unavailable => return None,
+            EtcdCopySource::Member => format!("talosctl -n {address} -e {address} etcd snapshot ./etcd-{node}.db"),
+            EtcdCopySource::Machine => {
+                format!("talosctl -n {address} -e {address} read /var/lib/etcd/member/snap/db > ./etcd-{node}.db")
+            }
+        };
+        let purpose = format!("save the data of {node}, and check that the file exists. This changes nothing");
+        Some(new_command(purpose, command))
+    };
+    // A database that was copied as a file has no hash to check.
+    let hash_check_flag = if best.source == EtcdCopySource::Member { "" } else { " --recover-skip-hash-check" };
+    let mut commands: Vec<RestoreCommand> = copies.iter().filter_map(backup_command).collect();
+    let node_list = all_addresses.join(",");
+    commands.push(new_command(
+        "Talos 1.14 and newer: if ETCD is a partition here, write ETCD,EPHEMERAL below".to_owned(),
+        format!("talosctl -n {node_list} get volumestatus"),
+    ));
+    commands.extend(copies.iter().zip(&all_addresses).map(|(copy, address)| {
+        let purpose = format!("ERASES the data of {}. Do this only if quorum cannot come back", copy.node);
+        new_command(
+            purpose,
+            format!(
+                "talosctl -n {address} -e {address} reset --graceful=false --reboot --system-labels-to-wipe=EPHEMERAL"
+            ),
+        )
+    }));
+    commands.push(new_command(
+        "wait until every etcd is in the state Preparing".to_owned(),
+        format!("talosctl -n {node_list} service etcd"),
+    ));
+    let recover = format!(
+        "talosctl -n {source_address} -e {source_address} bootstrap --recover-from=./etcd-{}.db{hash_check_flag}",
+        best.node
+    );
+    commands.push(new_command("restore on this node only. The others join it".to_owned(), recover));
+    commands
+}
+
+/// Returns the commands for clusters without Talos, where defib does not know how etcd is started.
+fn manual_commands(best: &restoration::EtcdDataCopy) -> Vec<RestoreCommand> {
+    let node = &best.node;
+    if best.source != EtcdCopySource::Member {
+        let purpose = format!("on {node}, as root: save its data. docs/kubeadm.md has the steps that follow");
+        return vec![RestoreCommand { purpose, command: format!("cp /var/lib/etcd/member/snap/db ./etcd-{node}.db") }];
+    }
+    let purpose = format!("save the data of {node}. This changes nothing. docs/kubeadm.md has the steps that follow");
+    vec![RestoreCommand { purpose, command: format!("defib snapshot --node {node} ./etcd-{node}.db") }]
+}
+
+impl RestorePlanJson {
+    /// Renders the plan as text lines.
+    #[must_use]
+    pub fn render_lines(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
+        let mut lines = self.render_summary(format_time);
+        for step in &self.commands {
+            lines.push(format!("    # {}", step.purpose));
+            lines.push(format!("    {}", step.command));
+        }
+        lines
+    }
+
+    /// Renders the plan without the commands.
+    #[must_use]
+    pub fn render_summary(&self, format_time: impl Fn(i64) -> String) -> Vec<String> {
+        let mut lines = vec![format!("defib never restores etcd by itself. {}", self.first_step)];
+        for copy in &self.copies {
+            let source = match copy.source.as_str() {
+                "member" => "the member answers",
+                "machine" => "the member does not answer, but its machine does",
+                _ => "neither the member nor its machine answers",
+            };
+            let last_report = match (copy.index, copy.reported_ms) {
+                (Some(index), Some(reported_ms)) => format!("index {index} at {}", format_time(reported_ms)),
+                _ => "never answered defib".to_owned(),
+            };
+            lines.push(format!("    {}: {last_report}; {source}", copy.node));
+        }
+        match (&self.source_node, &self.refusal) {
+            (Some(source_node), _) => lines.push(format!(
+                "If that is impossible, restore from the data of {source_node}. It is the newest that can be read. Later writes are lost:"
+            )),
+            (None, Some(reason)) => lines.push(format!("Do not restore etcd now: {reason}.")),
+            (None, None) => {}
+        }
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::time::UnixMs;
+
+    use super::*;
+
+    fn engine_plan(source_node: Result<&str, &str>, source: EtcdCopySource) -> restoration::EtcdRestorePlan {
+        let copy = |node: &str, index, source| restoration::EtcdDataCopy {
+            node: node.to_owned(),
+            last_index: Some((index, UnixMs(1_000))),
+            source,
+        };
+        restoration::EtcdRestorePlan {
+            missing_voters: 1,
+            unresponsive: vec!["cp2".to_owned(), "cp3".to_owned()],
+            copies: vec![
+                copy("cp1", 1_200, source),
+                copy("cp2", 1_100, EtcdCopySource::Machine),
+                copy("cp3", 900, EtcdCopySource::Unavailable),
+            ],
+            restore_from: source_node.map(str::to_owned).map_err(str::to_owned),
+        }
+    }
+
+    #[test]
+    fn commands_use_addresses_and_back_up_before_erasing() {
+        let addresses = BTreeMap::from([("cp1", "192.0.2.11"), ("cp2", "192.0.2.12"), ("cp3", "192.0.2.13")]);
+        let from_member = build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Member), &addresses, true);
+        let step: Vec<_> = from_member.commands.iter().map(|step| step.command.as_str()).collect();
+        let erase = |node: u8| {
+            format!(
+                "talosctl -n 192.0.2.{node} -e 192.0.2.{node} reset --graceful=false --reboot --system-labels-to-wipe=EPHEMERAL"
+            )
+        };
+        let expected = [
+            "talosctl -n 192.0.2.11 -e 192.0.2.11 etcd snapshot ./etcd-cp1.db".to_owned(),
+            "talosctl -n 192.0.2.12 -e 192.0.2.12 read /var/lib/etcd/member/snap/db > ./etcd-cp2.db".to_owned(),
+            "talosctl -n 192.0.2.11,192.0.2.12,192.0.2.13 get volumestatus".to_owned(),
+            erase(11),
+            erase(12),
+            erase(13),
+            "talosctl -n 192.0.2.11,192.0.2.12,192.0.2.13 service etcd".to_owned(),
+            "talosctl -n 192.0.2.11 -e 192.0.2.11 bootstrap --recover-from=./etcd-cp1.db".to_owned(),
+        ];
+        assert_eq!(step, expected);
+        assert!(from_member.first_step.starts_with("Repair cp2 or cp3; one is enough."), "{}", from_member.first_step);
+        assert!(from_member.commands.iter().filter(|step| step.purpose.starts_with("ERASES")).count() == 3);
+
+        let from_file = build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Machine), &addresses, true);
+        assert!(from_file.commands[0].command.contains("read /var/lib/etcd/member/snap/db > ./etcd-cp1.db"));
+        assert!(from_file.commands[7].command.ends_with(" --recover-skip-hash-check"));
+
+        let without_talos = build_restore_plan(&engine_plan(Ok("cp1"), EtcdCopySource::Member), &addresses, false);
+        assert_eq!(without_talos.commands[0].command, "defib snapshot --node cp1 ./etcd-cp1.db");
+        assert!(without_talos.commands.iter().all(|step| !step.command.contains("talosctl")));
+    }
+
+    #[test]
+    fn has_no_commands_without_a_source_copy() {
+        let refused = build_restore_plan(
+            &engine_plan(Err("the copy of cp2 may be newer"), EtcdCopySource::Member),
+            &BTreeMap::new(),
+            true,
+        );
+        assert_eq!((refused.commands.len(), refused.source_node.as_deref()), (0, None));
+        let text = refused.render_lines(|_| "03:12".to_owned()).join("\n");
+        assert!(text.contains("Do not restore etcd now: the copy of cp2 may be newer."), "{text}");
+        assert!(text.contains("cp1: index 1200 at 03:12; the member answers"), "{text}");
+    }
+}

@@ -1,0 +1,135 @@
+//! Checks whether the body of a 2xx response confirms that the receiver accepted the notification.
+//!
+//! A login page in front of a receiver, or a proxy without a route to it, also returns status 200. Real receivers
+//! respond with:
+//!
+//! - ntfy: the stored message as JSON, with its `id` first (`handlePublish` in its `server/server.go`).
+//! - Alertmanager: nothing (`PostAlertsOK` in its API, version 2). Programs that imitate it answer JSON.
+//! - Healthchecks: `OK`, or `Created` for a new check (`hc/api/views.py`). The service healthchecks.io answers
+//!   `OK (not found)` and `OK (rate limited)` for a sign of life that it drops. Other such services have other words.
+//! - Slack: `ok`, or JSON with `"ok": true` from a workflow.
+//! - Discord: the saved message as JSON, with its `id`. A workflow of Teams: nothing.
+//! - Telegram: JSON with `"ok": true`. PagerDuty: JSON with `"status": "success"`.
+//! - A webhook may answer anything, so only a clear refusal counts.
+
+use defib_config::ReceiverKind;
+use serde_json::Value;
+
+/// The reason why a 2xx response does not confirm delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ResponseError {
+    /// The response is an HTML page.
+    #[error("it answers with a web page: is the address right, and is a login in front of it?")]
+    HtmlPage,
+    /// The answer is JSON that reports an error.
+    #[error("its answer reports an error")]
+    ErrorBody,
+    /// Healthchecks dropped the heartbeat ping.
+    #[error("it has not counted the sign of life: does the check exist, and does only this defib use it?")]
+    PingDropped,
+    /// The body is not what a receiver of this kind returns.
+    #[error("it does not answer as {} does: is the address right?", .0.name())]
+    UnexpectedBody(ReceiverKind),
+}
+
+impl ResponseError {
+    /// Returns the error for a response that still counts as delivered and only logs a warning. Servers that emulate
+    /// Alertmanager or ntfy may return a plain `ok`.
+    #[must_use]
+    pub fn tolerated(kind: ReceiverKind, body: &str) -> Option<ResponseError> {
+        let has_clones = matches!(kind, ReceiverKind::Alertmanager | ReceiverKind::Ntfy);
+        (has_clones && body.trim().eq_ignore_ascii_case("ok")).then_some(ResponseError::UnexpectedBody(kind))
+    }
+}
+
+/// Returns `None` if the receiver accepted the notification. `body` is the start of the response body.
+pub(super) fn check_response(kind: ReceiverKind, body: &str) -> Option<ResponseError> {
+    let body = body.trim_start_matches('\u{feff}').trim();
+    let json = serde_json::from_str::<Value>(body).ok();
+    let lowercase = body.to_ascii_lowercase();
+    let is_page = lowercase.starts_with('<') && lowercase.contains("html");
+    let is_login = is_page && lowercase.replace(['"', '\''], "").contains("type=password");
+    match kind {
+        _ if json.as_ref().is_some_and(reports_error) => Some(ResponseError::ErrorBody),
+        ReceiverKind::Webhook | ReceiverKind::Command => is_login.then_some(ResponseError::HtmlPage),
+        _ if is_page => Some(ResponseError::HtmlPage),
+        // The body of a slow response may be truncated.
+        ReceiverKind::Ntfy | ReceiverKind::Discord if body.starts_with('{') && body.contains("\"id\"") => None,
+        ReceiverKind::Alertmanager if body.is_empty() || json.is_some() => None,
+        ReceiverKind::Slack if body == "ok" => None,
+        ReceiverKind::Teams if body.is_empty() => None,
+        ReceiverKind::Slack | ReceiverKind::Telegram if json.as_ref().is_some_and(|json| json["ok"] == true) => None,
+        ReceiverKind::PagerDuty if json.as_ref().is_some_and(|json| json["status"] == "success") => None,
+        ReceiverKind::Heartbeat => {
+            body.strip_prefix("OK")?.trim_start().starts_with('(').then_some(ResponseError::PingDropped)
+        }
+        _ => Some(ResponseError::UnexpectedBody(kind)),
+    }
+}
+
+/// `{"error": "forbidden"}` or `{"ok": false}`.
+fn reports_error(body: &Value) -> bool {
+    let has_error = match &body["error"] {
+        Value::String(text) => !text.is_empty(),
+        Value::Object(fields) => !fields.is_empty(),
+        value => *value == true,
+    };
+    let success = ["ok", "success"].into_iter().find_map(|key| body[key].as_bool());
+    success.map_or(has_error, |ok| !ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAGE: &str = "<!DOCTYPE html><html><p>Thank you</p></html>";
+    const LOGIN: &str = "\n<html><form><input type=\"password\"></form></html>";
+
+    #[test]
+    fn accepts_responses_of_real_receivers() {
+        for (kind, body) in [
+            (
+                ReceiverKind::Ntfy,
+                "{\"id\":\"hwQ2YpKdmg\",\"time\":1,\"event\":\"message\",\"message\":\"<html> error\"}\n",
+            ),
+            (ReceiverKind::Ntfy, "{\"id\":\"hwQ2YpKdmg\",\"ti"),
+            (ReceiverKind::Alertmanager, ""),
+            (ReceiverKind::Alertmanager, "{\"status\":\"success\"}"),
+            (ReceiverKind::Heartbeat, "OK"),
+            (ReceiverKind::Heartbeat, "Created"),
+            (ReceiverKind::Heartbeat, ""),
+            (ReceiverKind::Webhook, "{\"error\":null}"),
+            (ReceiverKind::Webhook, "{\"ok\":true,\"error\":\"none\"}"),
+            (ReceiverKind::Webhook, PAGE),
+            (ReceiverKind::Slack, "{\"ok\":true}"),
+        ] {
+            assert_eq!(check_response(kind, body), None, "{kind:?}: {body}");
+        }
+    }
+
+    #[test]
+    fn rejects_other_2xx_responses() {
+        for (kind, body, expected) in [
+            (ReceiverKind::Ntfy, PAGE, ResponseError::HtmlPage),
+            (ReceiverKind::Ntfy, "", ResponseError::UnexpectedBody(ReceiverKind::Ntfy)),
+            (ReceiverKind::Ntfy, "{\"id\":7,\"error\":\"forbidden\"}", ResponseError::ErrorBody),
+            (ReceiverKind::Alertmanager, LOGIN, ResponseError::HtmlPage),
+            (ReceiverKind::Alertmanager, "OK", ResponseError::UnexpectedBody(ReceiverKind::Alertmanager)),
+            (ReceiverKind::Heartbeat, "OK (not found)", ResponseError::PingDropped),
+            (ReceiverKind::Heartbeat, "OK (rate limited)\n", ResponseError::PingDropped),
+            (ReceiverKind::Webhook, "{\"ok\":false}", ResponseError::ErrorBody),
+            (ReceiverKind::Webhook, LOGIN, ResponseError::HtmlPage),
+            (ReceiverKind::Slack, "", ResponseError::UnexpectedBody(ReceiverKind::Slack)),
+            (ReceiverKind::Discord, "", ResponseError::UnexpectedBody(ReceiverKind::Discord)),
+            (ReceiverKind::Teams, "Summary or Text is required.", ResponseError::UnexpectedBody(ReceiverKind::Teams)),
+            (ReceiverKind::Telegram, "{}", ResponseError::UnexpectedBody(ReceiverKind::Telegram)),
+            (
+                ReceiverKind::PagerDuty,
+                "{\"status\":\"invalid event\"}",
+                ResponseError::UnexpectedBody(ReceiverKind::PagerDuty),
+            ),
+        ] {
+            assert_eq!(check_response(kind, body), Some(expected), "{kind:?}: {body}");
+        }
+    }
+}

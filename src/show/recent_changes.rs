@@ -1,0 +1,151 @@
+//! Ranks the changes in the hour before a fault and marks suspects, for `status` and the incident report.
+//!
+//! A suspect is a change that preceded the fault and is of a kind that can cause it. That proves nothing, so it is
+//! never called the cause.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use defib_engine::diagnosis::{self, Component};
+use defib_engine::finding::{FindingKey, StackLayer};
+use defib_engine::observation::{ChangeKind, ClusterChange};
+use defib_engine::status::ClusterStatus;
+use defib_engine::time::{HumanDuration, UnixMs};
+
+/// The components that workloads cannot affect.
+const UNAFFECTED_BY_WORKLOADS: [Component; 9] = [
+    Component::Host,
+    Component::HostCluster,
+    Component::HostTask,
+    Component::Vm,
+    Component::VmNetwork,
+    Component::Clock,
+    Component::EtcdCerts,
+    Component::ApiCerts,
+    Component::EtcdPeers,
+];
+
+/// The root cause of a fault, and when the fault began.
+pub(crate) struct FaultOnset<'a> {
+    /// The root finding's name.
+    pub(crate) finding: &'a str,
+    /// The nodes that have it; empty if it is the cluster's.
+    pub(crate) nodes: Vec<&'a str>,
+    pub(crate) began: UnixMs,
+}
+
+impl FaultOnset<'_> {
+    /// Returns whether a change of this kind, on this node, can cause the root finding.
+    pub(crate) fn is_suspect(&self, change: &ClusterChange) -> bool {
+        let Some(rule) = diagnosis::find_rule(self.finding).filter(|rule| rule.layer() != StackLayer::Observer) else {
+            return false;
+        };
+        let same_node = self.nodes.is_empty() || change.node.as_deref().is_none_or(|node| self.nodes.contains(&node));
+        let workload_independent = UNAFFECTED_BY_WORKLOADS.contains(&rule.component);
+        match change.kind {
+            ChangeKind::Workloads => !workload_independent,
+            ChangeKind::Member => rule.layer() >= StackLayer::Etcd,
+            ChangeKind::Configuration | ChangeKind::Version => same_node && rule.layer() != StackLayer::Host,
+            // A task for one guest loads the disks of all.
+            ChangeKind::Task => {
+                rule.layer() <= StackLayer::Machine
+                    || rule.component == Component::Wal
+                    || same_node && change.node.is_some()
+            }
+            ChangeKind::Action => true,
+        }
+    }
+
+    /// Returns the change to examine first: the latest suspect, or else the latest change.
+    pub(crate) fn most_relevant<'c, T>(
+        &self,
+        changes: &'c [T],
+        change_of: impl Fn(&T) -> &ClusterChange,
+    ) -> Option<&'c T> {
+        let rank = |item: &&T| {
+            let change = change_of(item);
+            // A change that certainly preceded the fault outranks one that may be a reaction to it.
+            (self.is_suspect(change), change.latest <= self.began, Reverse(self.began.since(change.latest)))
+        };
+        changes.iter().max_by_key(rank)
+    }
+
+    /// Formats how long before the fault a change happened, such as `12m before`.
+    pub(crate) fn format_lead_time(&self, change: &ClusterChange) -> String {
+        match self.began.since(change.latest).as_secs() {
+            0 => "at about that time".to_owned(),
+            seconds @ ..60 => format!("{seconds}s before"),
+            seconds => format!("{} before", HumanDuration(Duration::from_secs(seconds / 60 * 60))),
+        }
+    }
+}
+
+/// Summarizes the hour before `since_ms`: `suspect, 12m before: new Helm release a/b; 2 other changes`. Returns `None`
+/// if nothing is wrong or no change is known.
+pub(crate) fn summarize_changes(
+    status: &ClusterStatus,
+    root: Option<&FindingKey>,
+    since_ms: Option<i64>,
+) -> Option<String> {
+    let (root, began) = (root?, UnixMs(since_ms?));
+    let keys = status.findings.iter().map(|finding| &finding.key).filter(|key| key.rule == root.rule).chain([root]);
+    let nodes = keys.filter_map(|key| key.subject.node()).map(String::as_str).collect();
+    let fault = FaultOnset { finding: root.rule, nodes, began };
+    let before: Vec<&ClusterChange> = status.changes.iter().filter(|change| change.may_precede(began)).collect();
+    let first = fault.most_relevant(&before, |change| *change)?;
+    let suspect = if fault.is_suspect(first) { "suspect, " } else { "" };
+    let others = match before.len() - 1 {
+        0 => String::new(),
+        1 => "; 1 other change".to_owned(),
+        count => format!("; {count} other changes"),
+    };
+    Some(format!("{suspect}{}: {}{others}", fault.format_lead_time(first), first.text))
+}
+
+#[cfg(test)]
+mod tests {
+    use defib_engine::finding::FindingSubject;
+
+    use super::*;
+
+    const BEGAN_S: i64 = 10_000;
+
+    fn change(kind: ChangeKind, node: Option<&str>, from_s: i64, until_s: i64) -> ClusterChange {
+        let at = |after_s: i64| UnixMs((BEGAN_S + after_s) * 1_000);
+        let (node, text) = (node.map(str::to_owned), kind.name().to_owned());
+        ClusterChange { kind, node, earliest: at(from_s), latest: at(until_s), text }
+    }
+
+    fn summary_for(root: &'static str, changes: &[ClusterChange]) -> Option<String> {
+        assert!(diagnosis::find_rule(root).is_some(), "{root}");
+        let root = FindingKey { rule: root, subject: FindingSubject::Node("cp1".to_owned()) };
+        summarize_changes(
+            &ClusterStatus { changes: changes.into(), ..ClusterStatus::default() },
+            Some(&root),
+            Some(BEGAN_S * 1_000),
+        )
+    }
+
+    #[test]
+    fn suspect_outranks_later_unrelated_change() {
+        let changes =
+            [change(ChangeKind::Workloads, None, -800, -740), change(ChangeKind::Version, Some("cp2"), -40, -30)];
+        assert_eq!(
+            summary_for("apiserver-oom-killed", &changes).unwrap(),
+            "suspect, 12m before: workloads; 1 other change"
+        );
+        assert_eq!(summary_for("vm-stopped", &changes).unwrap(), "30s before: version; 1 other change");
+        assert_eq!(summary_for("observer-isolated", &changes[..1]).unwrap(), "12m before: workloads");
+    }
+
+    #[test]
+    fn only_changes_in_the_preceding_hour_count() {
+        let (old, later) = (change(ChangeKind::Action, None, -3_700, -3_601), change(ChangeKind::Action, None, 1, 1));
+        assert_eq!(summary_for("apiserver-down", &[old, later]), None);
+        let upgrade = change(ChangeKind::Version, Some("cp1"), -2, 200);
+        assert_eq!(summary_for("apiserver-down", &[upgrade]).unwrap(), "suspect, at about that time: version");
+        let status =
+            ClusterStatus { changes: [change(ChangeKind::Action, None, -1, -1)].into(), ..ClusterStatus::default() };
+        assert_eq!(summarize_changes(&status, None, None), None, "all is well");
+    }
+}

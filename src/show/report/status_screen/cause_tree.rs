@@ -1,0 +1,95 @@
+//! The cause tree: the user-visible finding is at the top, and its causes are below it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{finding_title, node_name};
+use crate::api::{ClusterStateJson, FindingKeyJson, OpenFindingJson, group_by_key};
+
+/// A finding, merged across all nodes that have it.
+#[derive(Debug)]
+pub(crate) struct CauseTree<'a> {
+    pub(crate) finding: &'a str,
+    /// What is wrong, in a sentence.
+    pub(crate) title: String,
+    /// The evidence, with its node if the nodes differ.
+    pub(crate) evidence: Vec<String>,
+    /// Unix milliseconds.
+    pub(crate) since_ms: i64,
+    /// The findings that explain it.
+    pub(crate) causes: Vec<CauseTree<'a>>,
+    /// The finding is already shown above with its causes, so they are left out here.
+    pub(crate) shown_above: bool,
+}
+
+/// The findings of one name, and the names of the findings that explain them.
+type FindingGroup<'a> = (Vec<&'a OpenFindingJson>, Vec<&'a str>);
+
+impl ClusterStateJson {
+    /// Builds the trees of the open findings among `keys`, most severe first.
+    #[must_use]
+    pub(crate) fn cause_trees<'a>(&'a self, keys: &[FindingKeyJson]) -> Vec<CauseTree<'a>> {
+        let open = self.findings.iter().filter(|open| keys.contains(&open.key));
+        let by_name = group_by_key(open.map(|open| (open.key.finding.as_str(), open)));
+        let mut names: Vec<&str> = by_name.iter().rev().map(|(name, _)| *name).collect();
+        let group = |(name, instances): (&'a str, Vec<_>)| {
+            let causes = self.nearest_causes(&instances);
+            (name, (instances, causes))
+        };
+        let groups: BTreeMap<&str, FindingGroup<'a>> = by_name.into_iter().map(group).collect();
+        let explains =
+            |name: &str| groups.iter().any(|(other_name, (_, causes))| *other_name != name && causes.contains(&name));
+        let rank = |name: &str| match groups
+            .get(name)
+            .and_then(|(instances, _)| instances.first())
+            .map(|open| open.class.as_str())
+        {
+            Some("outage") => 0,
+            Some("degraded") => 1,
+            _ => 2,
+        };
+        // Findings that explain no other finding come first. If causes form a circle, there is none.
+        names.sort_by_key(|name| (explains(name), rank(name)));
+        let mut shown = BTreeSet::new();
+        let mut trees = Vec::new();
+        for name in names {
+            if !shown.contains(name) {
+                trees.extend(build_tree(name, &groups, &mut shown));
+            }
+        }
+        trees
+    }
+}
+
+/// Builds the tree of one finding. `None` if it is not in `groups`.
+fn build_tree<'a>(
+    name: &str,
+    groups: &BTreeMap<&'a str, FindingGroup<'a>>,
+    shown: &mut BTreeSet<&'a str>,
+) -> Option<CauseTree<'a>> {
+    let (&finding, (instances, causes)) = groups.get_key_value(name)?;
+    let nodes: Vec<&str> = instances.iter().map(|open| node_name(&open.key)).collect();
+    let since_ms = instances.iter().map(|open| open.since_ms).min()?;
+    let shown_above = !shown.insert(finding);
+    let mut branch = CauseTree {
+        finding,
+        title: finding_title(finding, &nodes),
+        evidence: Vec::new(),
+        since_ms,
+        causes: Vec::new(),
+        shown_above,
+    };
+    if shown_above {
+        return Some(branch);
+    }
+    let same_text = instances.iter().all(|open| Some(&open.text) == instances.first().map(|first| &first.text));
+    let distinct =
+        instances.iter().take(if same_text { 1 } else { instances.len() }).filter(|open| !open.text.is_empty());
+    branch.evidence = distinct
+        .map(|open| match node_name(&open.key) {
+            node if same_text || node.is_empty() => open.text.clone(),
+            node => format!("{node}: {}", open.text),
+        })
+        .collect();
+    branch.causes = causes.iter().filter_map(|cause| build_tree(cause, groups, shown)).collect();
+    Some(branch)
+}

@@ -1,0 +1,75 @@
+//! The status table: layers as rows from the bottom up, nodes as columns, and the VIP below them.
+
+use defib_engine::diagnosis;
+use defib_engine::finding::StackLayer;
+
+use super::TerminalPage;
+use crate::api::{ClusterStateJson, HealthLevel, is_layer_fault};
+use crate::report::{COLUMNS, wrap};
+
+/// With more nodes than this, or with names that are too long for a column, nodes are shown as rows.
+const MAX_NODE_COLUMNS: usize = 4;
+/// The least width of a node's column, with a gap.
+const MIN_COLUMN_WIDTH: usize = 16;
+
+impl ClusterStateJson {
+    /// Adds the nodes × layers table. A full page shows only the unhealthy rows, and then none.
+    pub(super) fn push_layer_table(&self, page: &mut TerminalPage) {
+        let (header, rows) = self.table_rows();
+        let form = |include: fn(bool) -> bool| {
+            let rows = rows.iter().filter(|(healthy, _)| include(*healthy)).flat_map(|(_, row)| wrap(row, 13, COLUMNS));
+            header.iter().cloned().chain(rows).collect::<Vec<_>>()
+        };
+        let full = [vec![String::new()], form(|_| true)].concat();
+        let unhealthy_only =
+            if rows.iter().all(|(healthy, _)| *healthy) { Vec::new() } else { form(|healthy| !healthy) };
+        page.push_table(vec![full, form(|_| true), unhealthy_only]);
+    }
+
+    /// Returns the header, if nodes are columns, and each row with whether it is entirely healthy.
+    fn table_rows(&self) -> (Option<String>, Vec<(bool, String)>) {
+        let layers = || self.layers().into_iter();
+        let is_healthy = |layer: StackLayer, scope: &str| self.cell(layer, scope).level == HealthLevel::Healthy;
+        let (mut header, mut rows) = (None, Vec::new());
+        if self.nodes.len() > MAX_NODE_COLUMNS || self.nodes.iter().any(|node| node.chars().count() >= MIN_COLUMN_WIDTH)
+        {
+            for node in &self.nodes {
+                let row: Vec<_> =
+                    layers().map(|layer| format!("{} {}", layer.name(), self.cell(layer, node))).collect();
+                rows.push((layers().all(|layer| is_healthy(layer, node)), format!("{node:<12} {}", row.join("  "))));
+            }
+        } else {
+            let longest = |node| layers().map(|layer| self.cell(layer, node).to_string().chars().count()).max();
+            let widths: Vec<usize> = self.nodes.iter().map(|node| longest(node).unwrap_or(0)).collect();
+            let pad = |(text, width): (String, &usize)| format!("{text:<0$} ", (MIN_COLUMN_WIDTH - 1).max(*width));
+            let names: String = self.nodes.iter().cloned().zip(&widths).map(pad).collect();
+            header = Some(format!("WHERE      {}", names.trim_end()));
+            for layer in layers() {
+                let cells = self.nodes.iter().map(|node| self.cell(layer, node).to_string());
+                let cells: String = cells.zip(&widths).map(pad).collect();
+                rows.push((
+                    self.nodes.iter().all(|node| is_healthy(layer, node)),
+                    format!("{:<10} {cells}", layer.name()),
+                ));
+            }
+        }
+        if self.is_present(diagnosis::ETCD_QUORUM_LOST) {
+            rows.push((false, format!("{:<10} ✗ lost", "quorum")));
+        } else if let Some(root) = self.root.as_ref().filter(|root| root.scope == "cluster") {
+            // A cluster-scoped root cause has no column, and a ✓ on every node would contradict it.
+            let blamed = layers().find(|layer| is_layer_fault(&root.finding, *layer) && self.is_present(&root.finding));
+            rows.extend(blamed.map(|layer| (false, format!("{:<10} {}", "cluster", self.cell(layer, "cluster")))));
+        }
+        let (healthy, vip) = match self.vip {
+            Some(_) => (is_healthy(StackLayer::Vip, "cluster"), self.cell(StackLayer::Vip, "cluster").to_string()),
+            None => (true, "- none is configured".to_owned()),
+        };
+        rows.push((healthy, format!("{:<10} {vip}", StackLayer::Vip.name())));
+        (header, rows)
+    }
+
+    /// Whether a finding is open and currently present.
+    fn is_present(&self, finding: &str) -> bool {
+        self.findings.iter().any(|open| open.key.finding == finding && !open.flapping)
+    }
+}

@@ -1,0 +1,300 @@
+//! The limits of the screens: 30 lines for `check`, 24 for `status`, 80 columns, no cut word, and nothing shown twice.
+
+use defib_engine::settings::OperatingMode;
+use defib_engine::status::ClusterStatus;
+use serde_json::Value;
+
+use super::*;
+use crate::api::{
+    BlockerJson, FindingKeyJson, ProbeResultJson, UnblockCategory, UnblockConditionJson, UnknownFindingJson,
+    UnknownReasonJson, WatchedCluster,
+};
+use crate::report::page::COLUMNS;
+
+const UNRESPONSIVE: &str = "silent on every path: talos.services timed-out, etcd.status timed-out, apiserver timed-out";
+
+fn named(finding: &str, scope: &str) -> FindingKeyJson {
+    FindingKeyJson { finding: finding.to_owned(), scope: scope.to_owned() }
+}
+
+fn finding(finding: &str, scope: &str, text: &str, explained_by: &[FindingKeyJson]) -> OpenFindingJson {
+    let layer = if scope == "cluster" { "vip" } else { "machine" };
+    OpenFindingJson {
+        key: named(finding, scope),
+        layer: layer.to_owned(),
+        class: "outage".to_owned(),
+        since_ms: 0,
+        text: text.to_owned(),
+        next_steps: Vec::new(),
+        explained_by: explained_by.to_vec(),
+        flapping: false,
+    }
+}
+
+fn unknown(finding: &str, scope: &str, reason_text: &str) -> UnknownFindingJson {
+    UnknownFindingJson {
+        key: named(finding, scope),
+        layer: "apiserver".to_owned(),
+        class: "outage".to_owned(),
+        message: reason_text.to_owned(),
+        reason: UnknownReasonJson::Other,
+    }
+}
+
+fn blocker(check: &'static str, text: &str) -> BlockerJson {
+    let unblock_condition = "when talos.services answers".to_owned();
+    BlockerJson {
+        check: check.to_owned(),
+        text: text.to_owned(),
+        values: Value::Null,
+        unblock_text: unblock_condition,
+        unblocked_by: UnblockCategory::Change,
+        until: UnblockConditionJson::Other,
+    }
+}
+
+fn report(nodes: &[&str]) -> CheckReport {
+    let nodes = nodes.iter().map(|node| (*node).to_owned()).collect();
+    let vip = Some("10.0.0.100:6443".to_owned());
+    let watched = WatchedCluster { name: "prod".to_owned(), nodes, vip, ..WatchedCluster::default() };
+    let mut report = crate::api::build_check_report(
+        watched.text_context(OperatingMode::Observe),
+        &ClusterStatus::default(),
+        &[],
+        Vec::new(),
+    );
+    report.state.headline.state = HealthLevel::Outage;
+    report.state.headline.sentence = "The API cannot be reached at 192.0.2.100:6443.".to_owned();
+    report.state.headline.activity = "nothing".to_owned();
+    report
+}
+
+fn screen(report: &CheckReport) -> String {
+    render_check(report, "defib --config lab.yaml", false).iter().map(|line| format!("{line}\n")).collect()
+}
+
+#[test]
+fn shows_direct_route_while_vip_is_lost() {
+    let mut report = report(&["cp1", "cp2"]);
+    report.state.route.ready = vec!["cp2".to_owned(), "cp1".to_owned()];
+    assert!(!screen(&report).contains("ROUTE"));
+    report.state.route.direct = true;
+    assert!(screen(&report).contains("\nROUTE      use cp2 directly: the VIP fails\n"), "{}", screen(&report));
+}
+
+/// No machine answers: nothing that runs on the machines is known, and several checks block every playbook.
+fn all_down(nodes: &[&str]) -> CheckReport {
+    let mut report = report(nodes);
+    let machines: Vec<_> = nodes.iter().map(|node| named("machine-unreachable", node)).collect();
+    report.state.root = machines.first().cloned();
+    report.state.headline.cause = Some(format!("{}: {UNRESPONSIVE}", finding_title("machine-unreachable", nodes)));
+    for node in nodes {
+        report.state.findings.push(finding("machine-unreachable", node, UNRESPONSIVE, &[]));
+        for (rule, probe) in [
+            ("etcd-member-down", "etcd.status"),
+            ("etcd-member-hung", "etcd.status"),
+            ("apiserver-down", "apiserver"),
+            ("apiserver-not-ready", "apiserver"),
+            ("apiserver-crash-looping", "talos.containers"),
+            ("kubelet-down", "talos.services"),
+        ] {
+            report.state.unknown.push(unknown(rule, node, &format!("{probe}: no answer within 2s")));
+        }
+        report.state.decisions.push(PlaybookPlanJson {
+            playbook: "restart-kubelet".to_owned(),
+            node: (*node).to_owned(),
+            would_run: false,
+            inapplicable: false,
+            unproven: false,
+            passed: Vec::new(),
+            blockers: vec![
+                blocker("authority", "mode is observe"),
+                blocker("talos-reachable", "talos.services: no answer within 2s"),
+                blocker("etcd-member-serving", &format!("etcd on {node} does not answer, and is not proven dead")),
+            ],
+        });
+    }
+    report.state.findings.push(finding("vip-lost", "cluster", "no answer at 192.0.2.100:6443 within 2s", &machines));
+    report.probes.push(ProbeResultJson {
+        target: "cluster".to_owned(),
+        kind: "vip",
+        outcome: "timed-out".to_owned(),
+        text: "no answer within 2s".to_owned(),
+        took_ms: 2_000,
+    });
+    report
+}
+
+fn assert_fits(text: &str) {
+    assert!(text.lines().count() <= MAX_CHECK_LINES, "{} lines:\n{text}", text.lines().count());
+    assert!(text.lines().all(|line| line.chars().count() <= COLUMNS), "{text}");
+}
+
+/// The text without its line breaks, so that a search finds wrapped sentences.
+fn unwrap_lines(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn three_nodes_down_fit_on_one_screen_with_every_reason() {
+    let text = screen(&all_down(&["cp1", "cp2", "cp3"]));
+    assert_fits(&text);
+    let flat = unwrap_lines(&text);
+    for part in [
+        format!("why cp1 does not answer on any port (also cp2, cp3): {UNRESPONSIVE}").as_str(),
+        "✗ cp1 does not answer on any port (also cp2, cp3) [machine-unreachable]",
+        "[vip-lost]: no answer at 192.0.2.100:6443 within 2s; because of machine-unreachable",
+        "? cp1 cp2 cp3: 2 findings cannot be checked: apiserver: no answer within 2s",
+        "blocked restart-kubelet cp1 cp2 cp3: talos.services: no answer within 2s",
+        "Nothing was changed.",
+        "NEXT defib --config lab.yaml recover --dry-run",
+    ] {
+        assert!(flat.contains(part), "{part}\nin\n{text}");
+    }
+    assert!(!flat.contains("…") && !flat.contains("authority"), "nothing is cut or left out:\n{text}");
+}
+
+#[test]
+fn steps_follow_cause_and_displace_table() {
+    let mut state = all_down(&["cp1", "cp2", "cp3"]).state;
+    let headline = &mut state.headline;
+    (headline.affected, headline.confidence) = (Some("Everybody.".to_owned()), Some("likely".to_owned()));
+    headline.next_steps = (1..=6).map(|number| format!("Step {number}, {}", "which is long, ".repeat(6))).collect();
+    headline.recent_changes = Some("cp1 was upgraded, ".repeat(9));
+    (headline.owner, headline.runbook) = (Some("Ann".to_owned()), Some("https://wiki.example/etcd".to_owned()));
+    let labels = |lines: &[String]| {
+        let labels = lines[1..].iter().map(|line| line.get(..10).unwrap_or("").trim());
+        Vec::from_iter(labels.filter(|label| !label.is_empty() && !label.contains('…'))).join(", ")
+    };
+    let all_steps = "affects, why, you  1., 2., 3., 4., 5., 6., defib";
+    for (height, expected) in [
+        (23, format!("{all_steps}, changed, owner, runbook")),
+        (20, format!("{all_steps}, owner, runbook")),
+        (19, "affects, why, you  1., 2., 3., 4., defib, owner, runbook".to_owned()),
+    ] {
+        let lines = render_status(&state, &[], "defib", height);
+        assert!(labels(&lines).starts_with(&expected) && lines.len() <= height, "{height}: {lines:#?}");
+        let (text, cause) = (unwrap_lines(&lines.join("\n")), state.headline.cause.as_deref().unwrap());
+        assert!(text.contains(&unwrap_lines(&format!("(likely) {cause}"))), "the cause is never cut: {lines:#?}");
+        assert_eq!(text.contains("not shown: 2 steps"), height == 19, "{lines:#?}");
+        assert_eq!(text.contains("… owner Ann"), height == 23, "{lines:#?}");
+        assert!(!text.contains("WHERE"), "{lines:#?}");
+    }
+    assert!(render_status(&state, &[], "defib", 40).join("\n").contains("WHERE"));
+}
+
+#[test]
+fn omitted_entries_are_counted() {
+    let nodes: Vec<_> = (1..=9).map(|number| format!("control-plane-{number}")).collect();
+    let mut report = all_down(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
+    for (number, unknown) in report.state.unknown.iter_mut().enumerate() {
+        unknown.message = format!("reason {number}");
+    }
+    let text = screen(&report);
+    assert_fits(&text);
+    assert!(text.contains("… not shown: "), "{text}");
+    assert!(
+        unwrap_lines(&text).contains("why control-plane-1 does not answer on any port (also control-plane-2,"),
+        "{text}"
+    );
+}
+
+#[test]
+fn ready_playbook_is_listed_once_and_next_command_is_runnable() {
+    let mut report = report(&["cp1", "cp2"]);
+    for node in ["cp1", "cp2"] {
+        report.state.decisions.push(PlaybookPlanJson {
+            playbook: "restart-kubelet".to_owned(),
+            node: node.to_owned(),
+            would_run: true,
+            inapplicable: false,
+            unproven: false,
+            passed: Vec::new(),
+            blockers: vec![blocker("authority", "mode is observe")],
+        });
+    }
+    let text = screen(&report);
+    assert_fits(&text);
+    assert!(text.contains("  ready    restart-kubelet cp1 cp2; only mode is observe\n"), "{text}");
+    assert!(text.contains("NEXT  defib --config lab.yaml recover\n"), "{text}");
+}
+
+#[test]
+fn risk_precedes_advice_and_neither_is_an_outage() {
+    let mut report = report(&["cp1", "cp2"]);
+    report.state.headline.state = HealthLevel::Risk;
+    let risk = |rule: &str, class: &str| OpenFindingJson {
+        class: class.to_owned(),
+        ..finding(rule, "cp1", "steal 40 % (limit 20 %)", &[])
+    };
+    report.state.findings = vec![risk("host-starved", "risk"), risk("etcd-fragmented", "advice")];
+    report.state.unknown =
+        vec![UnknownFindingJson { class: "risk".to_owned(), ..unknown("etcd-slow-disk", "cp1", "needs two scrapes") }];
+    let text = screen(&report);
+    assert!(text.starts_with("! AT RISK prod: "));
+    assert!(!text.contains('✗'), "{text}");
+    let position = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("{needle}: {text}"));
+    assert!(position("[host-starved]") < position("[etcd-fragmented]"), "{text}");
+    assert!(position("[etcd-fragmented]") < position("? 1 risk is not judged by one look: etcd-slow-disk"), "{text}");
+    report.state.headline.state = HealthLevel::Outage;
+    report.state.findings.push(finding("etcd-no-leader", "cluster", "none", &[named("host-starved", "cp1")]));
+    let text = screen(&report);
+    assert!(text.contains("CAUSES") && !text.contains("RISKS"), "a risk that explains stands among the causes: {text}");
+}
+
+#[test]
+fn a_member_without_a_leader_is_not_ok() {
+    let mut report = report(&["cp1", "cp2", "cp3"]);
+    report.state.findings = vec![finding("etcd-no-leader", "cluster", "", &[])];
+    report.state.unknown =
+        vec![UnknownFindingJson { layer: "etcd".to_owned(), ..unknown("etcd-member-down", "cp2", "port closed") }];
+    let screen = screen(&report);
+    let row = screen.lines().find(|line| line.starts_with("etcd ")).unwrap();
+    let cells: Vec<_> = row.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
+    assert_eq!(cells, ["etcd", "✗ no leader", "? unknown", "✗ no leader"], "{screen}");
+}
+
+#[test]
+fn names_vip_holder_if_known() {
+    let mut report = report(&["cp1", "cp2"]);
+    report.state.vip_holder = Some("cp2".to_owned());
+    assert!(screen(&report).contains("vip        ✓ ok on cp2\n"));
+    report.state.vip_holder = None;
+    assert!(screen(&report).contains("vip        ✓ ok\n"));
+}
+
+#[test]
+fn cause_summary_shows_shortest_causal_path() {
+    let mut report = report(&["cp1", "cp2"]);
+    let (short, down, lost) =
+        (named("machine-memory-short", "cp1"), named("apiserver-down", "cp1"), named("vip-lost", "cluster"));
+    report.state.root = Some(short.clone());
+    report.state.headline.cause = Some("cp1 is short of memory: 88 MiB are left".to_owned());
+    let risk = finding("machine-memory-short", "cp1", "88 MiB are left", &[]);
+    report.state.findings.push(OpenFindingJson { class: "risk".to_owned(), ..risk });
+    report.state.findings.push(OpenFindingJson {
+        class: "degraded".to_owned(),
+        ..finding("apiserver-down", "cp1", "refused", &[short])
+    });
+    report.state.findings.push(finding("vip-lost", "cluster", "refused", &[down]));
+    let summary = report.state.cause_summary();
+    let expected = "cp1 is short of memory: 88 MiB are left → the API server of cp1 does not run";
+    assert_eq!((summary.as_deref(), report.state.findings[2].key == lost), (Some(expected), true));
+}
+
+#[test]
+fn the_table_stays_aligned_and_has_a_row_for_a_cause_in_the_whole_cluster() {
+    let mut state = report(&["cp1", "cp2"]).state;
+    let layer_finding =
+        |layer: &str, rule, scope| OpenFindingJson { layer: layer.to_owned(), ..finding(rule, scope, "seen", &[]) };
+    state.findings = vec![
+        layer_finding("apiserver", "apiserver-certificate-expired", "cp1"),
+        layer_finding("etcd", "etcd-no-space", "cluster"),
+    ];
+    state.root = Some(named("etcd-no-space", "cluster"));
+    let lines = render_status(&state, &[], "defib", 40);
+    let row = |prefix: &str| lines.iter().find(|line| line.starts_with(prefix)).expect(prefix);
+    let column = |begin, text| row(begin).split(text).next().unwrap().chars().count();
+    assert_eq!(column("WHERE", "cp2"), column("apiserver", "✓"), "{lines:#?}");
+    assert!(row("cluster").ends_with("✗ no-space"), "{lines:#?}");
+}

@@ -1,0 +1,179 @@
+//! Parses the dashboard's command forms.
+//!
+//! A form carries this process's CSRF token and its own nonce. A form submitted twice is executed once, and both
+//! requests get the same response. A recovery needs the node's name as confirmation. The command goes to the engine
+//! like one from the CLI, and the journal records that it came from the dashboard.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use defib_engine::command::{CommandReply, OperatorAction, RecoveryRequest};
+
+use super::guard::FormData;
+
+/// Appended to the user's name in the journal.
+pub(super) const USER_SUFFIX: &str = "on the dashboard";
+/// Appended to the ID of a run that a form started.
+pub(super) const STARTED_SUFFIX: &str = " is under way";
+/// Number of results kept for resubmitted forms.
+const MAX_RESULTS: usize = 64;
+
+/// The results of submitted forms, the newest last.
+#[derive(Debug, Default)]
+pub(super) struct SubmissionLog(Mutex<VecDeque<(String, Option<String>)>>);
+
+impl SubmissionLog {
+    /// Claims a form's nonce. Returns `false` if it was already claimed.
+    pub(super) fn claim(&self, nonce: &str) -> bool {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if entries.iter().any(|(entry_nonce, _)| entry_nonce == nonce) {
+            return false;
+        }
+        entries.push_back((nonce.to_owned(), None));
+        if entries.len() > MAX_RESULTS {
+            entries.pop_front();
+        }
+        true
+    }
+
+    pub(super) fn set_result(&self, nonce: &str, text: &str) {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, result)) = entries.iter_mut().find(|(entry_nonce, _)| entry_nonce == nonce) {
+            *result = Some(text.to_owned());
+        }
+    }
+
+    pub(super) fn result(&self, nonce: &str) -> Option<String> {
+        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.iter().find(|(entry_nonce, _)| entry_nonce == nonce).and_then(|(_, text)| text.clone())
+    }
+}
+
+/// Options of a recovery. They change the plan, because other checks pass.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct RecoverOptions {
+    /// Do not wait for the playbook's `for`.
+    pub(super) waive_for: bool,
+    /// Ignore the limits.
+    pub(super) pass_limits: bool,
+}
+
+impl RecoverOptions {
+    /// Reads the options from a query string or a form.
+    pub(super) fn from_form(form: &FormData) -> RecoverOptions {
+        let is_set = |name: &str| form.get(name) == "yes";
+        RecoverOptions { waive_for: is_set("waive_for"), pass_limits: is_set("pass_limits") }
+    }
+
+    /// Returns the field names of the enabled options.
+    pub(super) fn fields(self) -> impl Iterator<Item = &'static str> {
+        let options = [("waive_for", self.waive_for), ("pass_limits", self.pass_limits)];
+        options.into_iter().filter(|(_, enabled)| *enabled).map(|(name, _)| name)
+    }
+
+    /// Returns the options as a query string with its `?`, or an empty string.
+    pub(super) fn query_string(self) -> String {
+        let fields: Vec<String> = self.fields().map(|name| format!("{name}=yes")).collect();
+        if fields.is_empty() { String::new() } else { format!("?{}", fields.join("&")) }
+    }
+}
+
+/// Parses a submitted form into a command.
+///
+/// # Errors
+/// A message for the user about what is missing.
+pub(super) fn parse_command(action: &str, cluster: &str, form: &FormData) -> Result<OperatorAction, String> {
+    let field = |name: &str| Some(form.get(name).to_owned()).filter(|text| !text.is_empty());
+    let cluster = cluster.to_owned();
+    match action {
+        "pause" => {
+            let reason = field("reason").ok_or("a pause needs a reason: who reads this at night wants to know why")?;
+            let for_ = parse_duration(form.get("for"))?;
+            Ok(OperatorAction::Pause { cluster: Some(cluster), reason, for_ })
+        }
+        "resume" => Ok(OperatorAction::Resume { cluster: Some(cluster) }),
+        "recover" => {
+            let (playbook, node) =
+                (field("playbook").ok_or("which playbook?")?, field("node").ok_or("on which node?")?);
+            let plan = field("plan").ok_or("the plan that you saw is missing: review it again")?;
+            if form.get("confirm") != node {
+                return Err(format!("not confirmed: type the node's name, {node}, beside the button"));
+            }
+            let RecoverOptions { waive_for, pass_limits } = RecoverOptions::from_form(form);
+            let (playbook, node, plan) = (Some(playbook), Some(node), Some(plan));
+            Ok(OperatorAction::Recover(RecoveryRequest { cluster, playbook, node, plan, waive_for, pass_limits }))
+        }
+        _ => Err("there is no such action".to_owned()),
+    }
+}
+
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    humantime::parse_duration(text)
+        .map_err(|error| format!("for how long? {text:?} is no duration such as 30m: {error}"))
+}
+
+/// Renders the engine's reply as one sentence.
+pub(super) fn reply_text(reply: &CommandReply) -> String {
+    match reply {
+        CommandReply::Done(text) | CommandReply::NothingToDo(text) | CommandReply::Refused(text) => text.clone(),
+        CommandReply::Preview(_) => "nothing was asked for".to_owned(),
+        CommandReply::Started { run } => format!("{run}{STARTED_SUFFIX}"),
+        CommandReply::Blocked(preview) => {
+            let blockers = preview
+                .plans
+                .first()
+                .map(|plan| plan.check_results.blockers.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "));
+            format!("held, nothing was done: {}", blockers.unwrap_or_default())
+        }
+        CommandReply::PlanChanged(_) => {
+            "nothing was done: the plan is not the one that you saw; review it again".to_owned()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resubmitted_form_runs_once() {
+        let log = SubmissionLog::default();
+        assert!(log.claim("a"));
+        assert!(!log.claim("a"));
+        log.set_result("a", "R-1 is under way");
+        assert!(!log.claim("a"));
+        assert_eq!((log.result("a"), log.result("b")), (Some("R-1 is under way".to_owned()), None));
+        for nonce in 0..MAX_RESULTS {
+            log.claim(&nonce.to_string());
+        }
+        assert_eq!(log.result("a"), None, "what is kept is bounded");
+    }
+
+    #[test]
+    fn a_pause_needs_a_reason_and_an_end() {
+        let parse = |text| parse_command("pause", "prod", &FormData::parse(text));
+        assert!(parse("for=30m").unwrap_err().contains("reason"));
+        assert!(parse("for=30m&reason=+").unwrap_err().contains("reason"));
+        assert!(parse("reason=x").unwrap_err().contains("for how long"));
+        assert!(parse("reason=x&for=soon").unwrap_err().contains("soon"));
+        let for_ = Duration::from_secs(1800);
+        assert_eq!(
+            parse("reason=x&for=30m"),
+            Ok(OperatorAction::Pause { cluster: Some("prod".into()), reason: "x".into(), for_ })
+        );
+    }
+
+    #[test]
+    fn a_recovery_needs_the_plan_and_the_nodes_name() {
+        let parse = |text| parse_command("recover", "prod", &FormData::parse(text));
+        assert!(parse("playbook=p&node=cp1&plan=f").unwrap_err().contains("type the node's name"));
+        assert!(parse("playbook=p&node=cp1&plan=f&confirm=cp2").is_err());
+        assert!(parse("playbook=p&node=cp1&confirm=cp1").unwrap_err().contains("plan"));
+        let Ok(OperatorAction::Recover(recover)) = parse("playbook=p&node=cp1&plan=f&confirm=cp1&waive_for=yes") else {
+            panic!("it is a recovery");
+        };
+        assert_eq!((recover.plan.as_deref(), recover.waive_for, recover.pass_limits), (Some("f"), true, false));
+        assert!(super::parse_command("erase", "prod", &FormData::default()).is_err());
+    }
+}

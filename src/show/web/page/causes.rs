@@ -1,0 +1,97 @@
+//! Renders each incident as a cause tree, and lists what is unknown. A reason shared by many unknowns is shown once.
+
+use defib_engine::finding::Severity;
+use maud::{Markup, html};
+
+use super::{PageContext, components, live_details, placeholder};
+use crate::api::{ClusterStateJson, FindingKeyJson, HealthLevel, IncidentJson, OpenFindingJson};
+use crate::report::status_screen::CauseTree;
+
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let state = ctx.state;
+    let worst = |chain: &&IncidentJson| Some(&chain.root) == state.root.as_ref();
+    let (worst, rest): (Vec<&IncidentJson>, Vec<&IncidentJson>) = state.incidents.iter().partition(worst);
+    let incidents: Vec<&IncidentJson> = worst.into_iter().chain(rest).collect();
+    let risks = standalone_findings(state, false);
+    let unchecked = state.unchecked_outages();
+    if incidents.is_empty() && risks.is_empty() && unchecked.is_empty() {
+        return placeholder("why");
+    }
+    let content = html! {
+        @for chain in &incidents {
+            @if incidents.len() > 1 || chain.recurrence.is_some() {
+                h3 { "Incident " (chain.incident) @if let Some(again) = &chain.recurrence { ", " (again) } }
+            }
+            (render_trees(state, &chain.findings, Some(&chain.root)))
+        }
+        @if !risks.is_empty() {
+            @if !incidents.is_empty() { h3 { "Also open" } }
+            (render_trees(state, &risks, None))
+        }
+        @if !unchecked.is_empty() {
+            h3 { "Not known" }
+            ul.untold { @for text in &unchecked { li { (components::level_symbol(HealthLevel::Unknown)) " " (text) } } }
+        }
+    };
+    html! {
+        section #why data-live="" {
+            details #why-fold open="" {
+                summary { "Why " span.quiet { "each symptom with its causes" } }
+                div.inside { (content) }
+            }
+        }
+    }
+}
+
+pub(super) fn advice(ctx: &PageContext<'_>) -> Markup {
+    let advice = standalone_findings(ctx.state, true);
+    if advice.is_empty() {
+        return placeholder("advice");
+    }
+    let summary = html! { "Advice for a quiet day " span.quiet { (advice.len()) } };
+    live_details("advice", &summary, &render_trees(ctx.state, &advice, None))
+}
+
+/// Returns the findings that belong to no incident: only advice, or everything but advice.
+fn standalone_findings(state: &ClusterStateJson, advice: bool) -> Vec<FindingKeyJson> {
+    let is_standalone =
+        |finding: &&OpenFindingJson| !state.incidents.iter().any(|chain| chain.findings.contains(&finding.key));
+    let matching = state
+        .findings
+        .iter()
+        .filter(is_standalone)
+        .filter(|finding| (finding.class == Severity::Advice.name()) == advice);
+    matching.map(|finding| finding.key.clone()).collect()
+}
+
+fn render_trees(state: &ClusterStateJson, keys: &[FindingKeyJson], root: Option<&FindingKeyJson>) -> Markup {
+    html! { ul.tree { @for tree in &state.cause_trees(keys) { (tree_item(tree, root, false)) } } }
+}
+
+/// Renders a finding with its causes nested below it.
+fn tree_item(tree: &CauseTree<'_>, root: Option<&FindingKeyJson>, is_cause: bool) -> Markup {
+    let is_root = root.is_some_and(|root| root.finding == tree.finding);
+    let level = HealthLevel::from_rule(tree.finding);
+    html! {
+        li class=[is_root.then_some("root")] {
+            p.what {
+                @if is_cause { span.because { "because" } " " }
+                @match level {
+                    Some(level) => (components::level_symbol(level)),
+                    None => span.sign { "i" },
+                }
+                " " span.title { (if is_cause { tree.title.clone() } else { components::capitalize(&tree.title) }) } " " code { (tree.finding) }
+                @if tree.shown_above { " " span.quiet { "(see above)" } } @else if is_root { " " b.tag { "the cause" } }
+            }
+            @if !tree.shown_above {
+                p.evidence {
+                    (components::time(tree.since_ms)) " "
+                    (tree.evidence.join("; "))
+                }
+            }
+            @if !tree.causes.is_empty() {
+                ul { @for cause in &tree.causes { (tree_item(cause, root, true)) } }
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! A collapsed table of each node's metrics. An unknown value is `?`, never zero.
+
+use std::time::Duration;
+
+use defib_engine::time::HumanDuration;
+use maud::{Markup, html};
+
+use super::{PageContext, live_details, placeholder};
+use crate::api::NodeMetricsJson;
+
+/// Formats one metric. Returns `None` if it is unknown.
+type MetricCellFormatter = fn(&NodeMetricsJson) -> Option<String>;
+
+/// The metrics in causal order, from the machine upwards.
+const METRIC_ROWS: [(&str, MetricCellFormatter); 6] = [
+    ("VM", |metrics| metrics.vm.map(|vm| vm.to_string())),
+    ("steal", |metrics| metrics.steal_percent.map(format_percent)),
+    ("memory free", |metrics| metrics.memory_available_percent.map(format_percent)),
+    ("fsync p99", |metrics| metrics.fsync_p99_ms.map(format_ms)),
+    ("commit p99", |metrics| metrics.commit_p99_ms.map(format_ms)),
+    ("/readyz took", |metrics| metrics.apiserver_took_ms.map(format_ms)),
+];
+
+/// Renders a row for every metric that is known for any node.
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let value_of = |node: &String, metric: MetricCellFormatter| ctx.state.metrics.get(node).and_then(metric);
+    let nodes = &ctx.watched.nodes;
+    let known =
+        METRIC_ROWS.into_iter().filter(|(_, metric)| nodes.iter().any(|node| value_of(node, *metric).is_some()));
+    let known: Vec<(&str, MetricCellFormatter)> = known.collect();
+    if known.is_empty() {
+        return placeholder("figures");
+    }
+    let content = html! {
+        div.scroll tabindex="0" role="group" aria-label="Figures by node" {
+            table.grid {
+                thead { tr { th scope="col" { "figure" } @for node in nodes { th scope="col" { (node) } } } }
+                tbody {
+                    @for (name, metric) in &known {
+                        tr.figure {
+                            th scope="row" { (name) }
+                            @for node in nodes {
+                                @match value_of(node, *metric) {
+                                    Some(text) => td { (text) },
+                                    None => td title="not known" { "?" },
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    };
+    live_details("figures", &html! { "Figures " span.quiet { "of every node" } }, &content)
+}
+
+fn format_percent(value: f64) -> String {
+    format!("{value:.0} %")
+}
+
+/// Shows a decimal below 10 ms, because a healthy disk responds within a few milliseconds.
+fn format_ms(ms: f64) -> String {
+    match ms {
+        ..10.0 => format!("{ms:.1} ms"),
+        10.0..1_000.0 => format!("{ms:.0} ms"),
+        _ => HumanDuration(Duration::try_from_secs_f64(ms / 1000.0).unwrap_or(Duration::MAX)).to_string(),
+    }
+}

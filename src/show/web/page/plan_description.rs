@@ -1,0 +1,63 @@
+//! Describes actions for an operator who must decide: each one's title, and whether it can be undone.
+
+use defib_engine::action::{self, ActionClass};
+use defib_engine::command::RecoveryPlan;
+
+const NOTHING_TO_UNDO: &str = "There is nothing to undo: it changes no setting and no data.";
+const REBOOT_UNDO: &str = "No. The node is down until it has started again. Nothing on its disks is erased.";
+
+/// Each action's step prefix, title, and whether it can be undone.
+const ACTION_TEXTS: [(&str, &str, &str); 13] = [
+    ("collect-evidence", "Save the logs of {node}", "There is nothing to undo: it only reads."),
+    ("restart-service", "Restart the kubelet on {node}", NOTHING_TO_UNDO),
+    ("start-service", "Start the kubelet on {node}", NOTHING_TO_UNDO),
+    ("restart-container kube-vip", "Restart kube-vip on {node}", NOTHING_TO_UNDO),
+    ("restart-container", "Restart the API server on {node}", NOTHING_TO_UNDO),
+    ("reclaim-space", "Free space in etcd", "No. Old revisions of keys are deleted. defib saves a snapshot first."),
+    ("move-leader", "Move etcd's leader away from {node}", NOTHING_TO_UNDO),
+    ("replace-member", "Erase {node} and let it join etcd again", "No. The node's data is erased for good."),
+    ("reboot-node", "Reboot {node}", REBOOT_UNDO),
+    ("start-vm", "Start the VM of {node}", "Yes. You can shut the VM down again."),
+    ("resume-vm", "Resume the VM of {node}", "Yes. You can pause the VM again."),
+    ("reset-vm", "Reset the VM of {node}", "No. The VM stops at once, and loses what it has not written to its disks."),
+    ("prioritise-vm", "Give {node} more CPU time", "Yes. One command restores the old value."),
+];
+
+/// What a plan does.
+pub(super) struct PlanDescription {
+    /// Such as `Give cp1 more CPU time`.
+    pub(super) title: String,
+    /// What each step that matters does.
+    pub(super) effects: Vec<&'static str>,
+    /// Whether it can be undone, for each such step.
+    pub(super) undo: Vec<&'static str>,
+}
+
+impl PlanDescription {
+    /// Omits the step that saves logs, unless the plan does nothing else.
+    pub(super) fn new(plan: &RecoveryPlan) -> PlanDescription {
+        let is_relevant = |step: &&String| plan.class == ActionClass::Harmless || !step.starts_with(ACTION_TEXTS[0].0);
+        let steps = || plan.steps.iter().filter(is_relevant);
+        let texts = || steps().filter_map(|step| ACTION_TEXTS.iter().find(|(name, ..)| step.starts_with(name)));
+        let titles: Vec<String> = texts().map(|(_, title, _)| title.replace("{node}", &plan.node)).collect();
+        let forms = steps().filter_map(|step| action::find_action_spec(step.split(' ').next()?));
+        // "Nothing to undo" must not stand beside a step that cannot be undone.
+        let mut undo: Vec<&str> = texts().map(|(.., undo)| *undo).filter(|undo| *undo != NOTHING_TO_UNDO).collect();
+        if undo.is_empty() {
+            undo.push(NOTHING_TO_UNDO);
+        }
+        PlanDescription { title: titles.join(". "), effects: forms.map(|form| form.description).collect(), undo }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_action_has_a_description() {
+        for form in action::ACTION_SPECS {
+            assert!(ACTION_TEXTS.iter().any(|(name, ..)| *name == form.name), "{}", form.name);
+        }
+    }
+}

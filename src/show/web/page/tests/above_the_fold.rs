@@ -1,0 +1,224 @@
+//! Tests what comes first on a page: the cause and the steps, the outlook of a healthy cluster, the recommended action.
+
+use defib_engine::action::ActionClass;
+use defib_engine::command::{RecoveryPlan, RecoveryPreview};
+use defib_engine::status::NodeMetrics;
+
+use super::super::super::archive::DAY_MS;
+use super::*;
+use crate::api::{IncidentBrief, IncidentReport, ReportStatement};
+
+const AGE: PageAge =
+    PageAge { as_of_ms: NOW_MS, loop_lag: Duration::ZERO, monotonic: MonotonicTime(0), simulated: false };
+
+fn with_headline(change: impl FnOnce(&mut ClusterHeadline)) -> String {
+    with_context((&watched(), Some(&outage())), &[], Duration::ZERO, |ctx| {
+        let mut state = ctx.state.clone();
+        change(&mut state.headline);
+        render_cluster(&PageContext { state: &state, ..ctx })
+    })
+}
+
+fn report(text: &str) -> IncidentReport {
+    let statements = vec![ReportStatement { text: text.to_owned(), rows: vec![7], ..ReportStatement::default() }];
+    IncidentReport {
+        version: 1,
+        simulated: false,
+        cluster: "prod".to_owned(),
+        incident: "I-7".to_owned(),
+        worst_level: HealthLevel::Outage,
+        began_ms: NOW_MS - 3 * DAY_MS,
+        ended_ms: Some(NOW_MS - 2 * DAY_MS),
+        outage_ms: 372_900,
+        root: Some((&key("machine-unreachable", Some("cp3"))).into()),
+        summary: statements.clone(),
+        brief: IncidentBrief {
+            what_happened: statements[0].clone(),
+            resolution: statements.clone(),
+            ..IncidentBrief::default()
+        },
+        impact: statements.clone(),
+        cause: statements.clone(),
+        chain: statements.clone(),
+        preceding_changes: statements.clone(),
+        timeline: statements.clone(),
+        actions_taken: statements.clone(),
+        would_have_run: statements.clone(),
+        blocked_playbooks: statements.clone(),
+        follow_ups: statements,
+        node_logs: Vec::new(),
+        gaps: Vec::new(),
+    }
+}
+
+#[test]
+fn impact_cause_and_steps_come_first() {
+    let page = with_headline(|headline| {
+        (headline.affected, headline.owner) = (Some("Pods go on.".to_owned()), Some("ann".to_owned()));
+        (headline.confidence, headline.recent_changes) = (Some("likely".to_owned()), Some("a roll-out".to_owned()));
+    });
+    let text = strip_tags(&page);
+    let order =
+        ["Pods go on.", "Owner: ann", "Cause likely", "Changed a roll-out", "What you can do", "What defib does"];
+    let positions: Vec<_> =
+        order.iter().chain(&["Where", "Why"]).map(|expected| text.find(expected).expect(expected)).collect();
+    assert!(positions.is_sorted(), "{text}");
+    assert!(page.contains(r#"href="/clusters/prod/incidents/I-7""#), "{page}");
+}
+
+#[test]
+fn recovery_link_precedes_steps_and_grid_marks_cause() {
+    let page = with_headline(|_| {});
+    assert!(page.find("Review recovery").unwrap() < page.find("class=\"steps\"").unwrap(), "{page}");
+    assert!(page.contains("data-cause>machine") && page.matches("data-cause").count() == 1, "{page}");
+}
+
+#[test]
+fn new_or_short_outage_has_a_visible_bar() {
+    let row =
+        |ago_s: i64, etcd| RecordRow::from_columns(1, NOW_MS - ago_s * 1_000, "prod", "layers", json!({"etcd": etcd}));
+    let width = |status: &ClusterStatus, rows: &[RecordRow], window| {
+        let render = |ctx: PageContext<'_>| strips::section(&PageContext { window, live: true, ..ctx }).into_string();
+        let strips = with_context((&watched(), Some(status)), rows, Duration::ZERO, render);
+        let bar = strips.split_once("<rect class=\"outage\"").expect(&strips).1;
+        bar.split_once("width=\"").unwrap().1.split_once('%').unwrap().0.parse::<f64>().unwrap()
+    };
+    for (duration_s, min_width) in [(0, 1.5), (3, 9.0), (10, 30.0), (100, 30.0), (1_200, 30.0), (9_000, 99.0)] {
+        let mut status = outage();
+        status.findings.iter_mut().for_each(|finding| finding.since = UnixMs(NOW_MS - duration_s * 1_000));
+        assert!(
+            width(&status, &[row(duration_s, "outage"), row(10_000, "well")], TimeWindow::Auto) >= min_width,
+            "{duration_s}"
+        );
+    }
+    let ended = [row(30, "well"), row(40, "outage"), row(10_000, "well")];
+    assert!(width(&healthy(), &ended, TimeWindow::Auto) >= 15.0 && width(&healthy(), &ended, TimeWindow::Day) >= 1.5);
+}
+
+#[test]
+fn report_starts_with_summary_and_collapses_the_rest() {
+    let statement = |text: &str| ReportStatement { text: text.to_owned(), ..ReportStatement::default() };
+    let (happened, course) = (statement("Outage of 6 minutes."), vec![statement("defib ran x.")]);
+    let report = IncidentReport {
+        brief: IncidentBrief {
+            what_happened: happened,
+            affected: Some(statement("Pods go on.")),
+            cause: Some(statement("a disk.")),
+            suspect_change: None,
+            resolution: course,
+        },
+        cause: vec![statement("a disk: it is full.")],
+        timeline: vec![statement("An event."); 40],
+        ..report("A detail.")
+    };
+    let page = incident((&watched(), OperatingMode::Observe), (&[], AGE), &report, &[]);
+    let open = strip_tags(page.split("<details").next().unwrap());
+    let first = "CauseA disk: it is full.What happenedOutage of 6 minutes.Who was affectedPods go on.\
+                 How it endeddefib ran x.What is left to doA detail.Timeline";
+    assert!(open.contains(first) && open.matches("An event.").count() == 6, "{open}");
+    assert!(page.matches("An event.").count() == 40 && !page.contains(" open=\""), "{page}");
+}
+
+#[test]
+fn a_runbook_is_a_link_only_to_the_web() {
+    let page = |runbook: &str| with_headline(|headline| headline.runbook = Some(runbook.to_owned()));
+    assert!(page("https://wiki.example/a?b&c").contains(r#"<a href="https://wiki.example/a?b&amp;c" rel="#));
+    for runbook in ["javascript://%0aalert(1)", "file:///etc/runbook", "the red folder", "//wiki.example"] {
+        assert!(page(runbook).contains(&format!("Runbook: <b>{runbook}</b>")), "{runbook}");
+    }
+}
+
+#[test]
+fn every_live_section_exists_on_the_page() {
+    with_context((&watched(), Some(&outage())), &rows(), Duration::ZERO, |ctx| {
+        let page = render_cluster(&ctx);
+        for (id, _) in cluster_update(&ctx).sections {
+            assert_eq!(page.matches(&format!(" id=\"{id}\"")).count(), 1, "{id}");
+        }
+    });
+}
+
+#[test]
+fn healthy_page_shows_uptime_last_outage_and_next_expiry() {
+    let until = |days: i64| NodeMetrics {
+        certificate_not_after: Some(UnixMs(NOW_MS + days * DAY_MS)),
+        ..NodeMetrics::default()
+    };
+    let metrics = [("cp1".to_owned(), until(300)), ("cp2".to_owned(), until(41))].into();
+    let day = DailyUptime {
+        cluster: "prod".to_owned(),
+        day: NOW_MS / DAY_MS - 3,
+        watched_minutes: 1440.0,
+        outage_minutes: 6.2,
+    };
+    let history = UptimeHistory { days: vec![day], last_outage: Some(report("").into()) };
+    let status = ClusterStatus { node_metrics: metrics, ..healthy() };
+    let page = with_context((&watched(), Some(&status)), &[], Duration::ZERO, |ctx| {
+        render_cluster(&PageContext { history: Some(&history), ..ctx })
+    });
+    for expected in [
+        "Uptime at 192.0.2.100:6443",
+        "6m12s of outage in the 24h that defib watched.99.56 %",
+        "Last outage3d ago, for 6m12s",
+        "Report of I-7",
+        "Expires in 41 daysOn cp2, valid until 2027-01-06.",
+        "Next riskNone known",
+    ] {
+        assert!(strip_tags(&page).contains(expected), "{expected:?} is not in {}", strip_tags(&page));
+    }
+    assert!(page.contains("The last 30 days. outage: 1, not watched: 29"), "{page}");
+}
+
+#[test]
+fn the_list_of_clusters_has_the_cause_and_the_duration() {
+    let text = strip_tags(&overview(
+        &[cluster_tab(&watched(), OperatingMode::Observe, Some(&outage()))],
+        &DaysByCluster::new(),
+        AGE,
+    ));
+    assert!(text.contains("Cause: cp3 ") && text.contains("for 2m40s"), "{text}");
+}
+
+#[test]
+fn escapes_report_statements() {
+    let page = incident((&watched(), OperatingMode::Observe), (&[], AGE), &report("<img src=x>: `a \"><img>`."), &[]);
+    assert!(!page.contains("<img") && page.matches("&lt;img src=x&gt;").count() == 11, "{page}");
+    assert!(strip_tags(&page).contains("6m12s of outage") && !page.contains("does not know"), "{page}");
+}
+
+#[test]
+fn top_card_is_a_repair_and_states_reversibility() {
+    let plan = |playbook: &str, node: &str, step: &str, class| RecoveryPlan {
+        playbook: playbook.to_owned(),
+        node: node.to_owned(),
+        trigger: Some(key("host-starved", Some(node))),
+        steps: vec![format!("collect-evidence on {node}"), format!("{step} on {node}")],
+        class,
+        proof: PlaybookProof::Unproven,
+        check_results: CheckResults::default(),
+        limits: String::new(),
+        verify: String::new(),
+        fingerprint: String::new(),
+    };
+    let top = |plans: &[RecoveryPlan]| {
+        let preview = RecoveryPreview { cluster: "prod".to_owned(), plans: plans.to_vec() };
+        let wanted = (Ok(&preview), RecoverOptions::default());
+        let page =
+            review((&watched(), &HubSettings::default()), (&[], AGE), Some(&outage()), wanted, Some(&form_token()));
+        strip_tags(page.split("class=\"folds\"").next().unwrap())
+    };
+    let plans = [
+        plan("quorum-lost", "cp1", "collect-evidence", ActionClass::Harmless),
+        plan("replace", "cp1", "replace-member", ActionClass::Erasing),
+        plan("prioritise", "cp2", "prioritise-vm", ActionClass::Service),
+        plan("prioritise", "cp3", "prioritise-vm", ActionClass::Service),
+    ];
+    let text = top(&plans);
+    for expected in ["defib recommendsGive cp2 more CPU time", "Can it be undone?Yes.", "It could also run on cp3"] {
+        assert!(text.contains(expected), "{expected:?} is not in {text}");
+    }
+    assert_eq!(text.matches("to confirm").count(), 1, "{text}");
+    assert!(text.find("to confirm").unwrap() < text.find("What you can do yourself").unwrap(), "{text}");
+    assert!(top(&plans[..2]).contains("defib recommends no action"));
+    assert!(top(&[plan("reboot", "cp1", "reboot-node default", ActionClass::Disruptive)]).contains("undone?No."));
+}

@@ -1,0 +1,168 @@
+//! The last 30 days as a strip, with the uptime. Only observed time counts, and only an observed day is green. Shape
+//! repeats the color: an outage is a taller bar, and an unobserved day is hollow.
+
+use std::time::Duration;
+
+use defib_journal::DailyUptime;
+use maud::{Markup, html};
+
+use super::super::archive::{DAY_MS, DAYS_SHOWN};
+use super::{PageContext, components, placeholder};
+
+/// A day counts as observed from this share of its minutes on. A restart of defib costs a minute or two.
+const MIN_OBSERVED_SHARE: f64 = 0.95;
+/// The journal updates today's minutes once a minute.
+const JOURNAL_LAG_MINUTES: f64 = 2.0;
+
+/// What a day's bar shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DayBar {
+    Healthy,
+    Outage,
+    PartlyObserved,
+    Unobserved,
+}
+
+impl DayBar {
+    const ALL: [DayBar; 4] = [DayBar::Healthy, DayBar::Outage, DayBar::PartlyObserved, DayBar::Unobserved];
+
+    /// `elapsed`: the minutes that this day has had so far.
+    fn from_day(day: Option<&DailyUptime>, elapsed: f64) -> DayBar {
+        match day {
+            Some(day) if day.outage_minutes > 0.0 => DayBar::Outage,
+            Some(day) if day.watched_minutes + JOURNAL_LAG_MINUTES >= elapsed * MIN_OBSERVED_SHARE => DayBar::Healthy,
+            Some(_) => DayBar::PartlyObserved,
+            None => DayBar::Unobserved,
+        }
+    }
+
+    /// Returns the CSS class and the legend text.
+    fn class_and_label(self) -> (&'static str, &'static str) {
+        match self {
+            DayBar::Healthy => ("well", "no outage"),
+            DayBar::Outage => ("outage", "outage"),
+            DayBar::PartlyObserved => ("partly", "partly watched"),
+            DayBar::Unobserved => ("gap", "not watched"),
+        }
+    }
+}
+
+pub(super) fn section(ctx: &PageContext<'_>) -> Markup {
+    let Some(history) = ctx.history else { return placeholder("days") };
+    let (watched, outage) = totals(&history.days);
+    let bars = day_bars(&history.days, ctx.age.as_of_ms);
+    html! {
+        section #days data-live="" aria-labelledby="days-heading" {
+            div.top {
+                div {
+                    h2 #days-heading { "Uptime" @if let Some(vip) = &ctx.watched.vip { " at " (vip) } }
+                    p.quiet {
+                        @if watched > 0.0 {
+                            @if outage > 0.0 { (minutes(outage)) " of outage" } @else { "No outage" }
+                            " in the " (minutes(watched)) " that defib watched."
+                        } @else {
+                            "defib counts the first minute now."
+                        }
+                    }
+                }
+                @if let Some(uptime) = format_uptime(&history.days) { p.uptime { (uptime) } }
+            }
+            (render_strip(&history.days, ctx.age.as_of_ms))
+            p.legend {
+                span { (DAYS_SHOWN) " days ago" }
+                span.keys {
+                    @for bar in DayBar::ALL.into_iter().filter(|bar| bars.iter().any(|(_, day_bar, _)| day_bar == bar)) {
+                        span { i class=(bar.class_and_label().0) aria-hidden="true" {} (bar.class_and_label().1) }
+                    }
+                }
+                span { "today" }
+            }
+        }
+    }
+}
+
+/// A bar for each day, today last.
+pub(super) fn render_strip(days: &[DailyUptime], now_ms: i64) -> Markup {
+    let bars = day_bars(days, now_ms);
+    let count = |bar: DayBar| {
+        let days_count = bars.iter().filter(|(_, day_bar, _)| *day_bar == bar).count();
+        (days_count > 0).then(|| format!("{}: {days_count}", bar.class_and_label().1))
+    };
+    let aria_parts: Vec<String> = DayBar::ALL.into_iter().filter_map(count).collect();
+    html! {
+        span.days role="img" aria-label={ "The last " (DAYS_SHOWN) " days. " (aria_parts.join(", ")) } {
+            @for (number, bar, day) in &bars { i class=(bar.class_and_label().0) title=(tooltip(*number, *bar, *day)) {} }
+        }
+    }
+}
+
+fn day_bars(days: &[DailyUptime], now_ms: i64) -> Vec<(i64, DayBar, Option<&DailyUptime>)> {
+    let today = now_ms.div_euclid(DAY_MS);
+    let bar = |number: i64| {
+        let day = days.iter().find(|entry| entry.day == number);
+        let elapsed = components::time_between(number * DAY_MS, now_ms.min((number + 1) * DAY_MS));
+        (number, DayBar::from_day(day, elapsed.as_secs_f64() / 60.0), day)
+    };
+    (today - DAYS_SHOWN + 1..=today).map(bar).collect()
+}
+
+/// `2026-11-26: outage for 6m12s`.
+fn tooltip(number: i64, bar: DayBar, day: Option<&DailyUptime>) -> String {
+    let date = components::date(number * DAY_MS);
+    match (bar, day) {
+        (DayBar::Outage, Some(day)) => format!("{date}: outage for {}", minutes(day.outage_minutes)),
+        (DayBar::PartlyObserved, Some(day)) => {
+            format!("{date}: no outage in the {} watched", minutes(day.watched_minutes))
+        }
+        _ => format!("{date}: {}", bar.class_and_label().1),
+    }
+}
+
+/// Returns the observed minutes and the outage minutes.
+fn totals(days: &[DailyUptime]) -> (f64, f64) {
+    days.iter().fold((0.0, 0.0), |(watched, outage), day| (watched + day.watched_minutes, outage + day.outage_minutes))
+}
+
+/// Formats the uptime as `99.98 %` of the observed time, rounded down, so that 100 % means no outage at all. `None` if
+/// nothing was observed.
+pub(super) fn format_uptime(days: &[DailyUptime]) -> Option<String> {
+    let (watched, outage) = totals(days);
+    (watched > 0.0).then(|| match outage > 0.0 {
+        true => format!("{:.2} %", ((watched - outage) * 10_000.0 / watched).floor().clamp(0.0, 9_999.0) / 100.0),
+        false => "100 %".to_owned(),
+    })
+}
+
+fn minutes(minutes: f64) -> String {
+    components::duration(Duration::try_from_secs_f64((minutes * 60.0).round().max(1.0)).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn day(day: i64, watched_minutes: f64, outage_minutes: f64) -> DailyUptime {
+        DailyUptime { cluster: "prod".to_owned(), day, watched_minutes, outage_minutes }
+    }
+
+    #[test]
+    fn only_a_day_that_was_watched_is_green() {
+        let days = [day(96, 1438.0, 0.0), day(97, 600.0, 0.0), day(99, 5.0, 0.1), day(100, 59.0, 0.0)];
+        let bars: Vec<DayBar> = day_bars(&days, 100 * DAY_MS + 3_600_000).into_iter().map(|(_, bar, _)| bar).collect();
+        assert_eq!(bars[..25], [DayBar::Unobserved; 25]);
+        assert_eq!(
+            bars[25..],
+            [DayBar::Healthy, DayBar::PartlyObserved, DayBar::Unobserved, DayBar::Outage, DayBar::Healthy]
+        );
+    }
+
+    #[test]
+    fn the_uptime_is_never_rounded_up() {
+        let uptime_of = |watched, outage| format_uptime(&[day(1, watched, outage)]).unwrap();
+        assert_eq!(
+            [uptime_of(1440.0, 0.0), uptime_of(1440.0, 1e-9), uptime_of(1440.0, 6.2)],
+            ["100 %", "99.99 %", "99.56 %"]
+        );
+        assert_eq!((uptime_of(5.0, 5.0).as_str(), format_uptime(&[])), ("0.00 %", None));
+    }
+}
