@@ -12,8 +12,8 @@ use defib_engine::observation::{Observation, ProbeKind, ProbePath};
 use defib_engine::saved::SavedState;
 use defib_engine::settings::ClusterSettings;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_model::Model;
-use defib_model::vip::Way;
+use defib_model::ClusterModel;
+use defib_model::vip::VipMode;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 #[global_allocator]
@@ -28,14 +28,14 @@ fn now(at: MonotonicTime) -> ClockReading {
 }
 
 /// Everything that a cluster is asked, with what the model answers.
-fn round(model: &mut Model, at: MonotonicTime) -> Vec<Observation> {
+fn round(model: &mut ClusterModel, at: MonotonicTime) -> Vec<Observation> {
     let (cluster, nodes) = ("prod".to_owned(), NODES.map(str::to_owned));
     let own = |kind: ProbeKind| kind.targets(&cluster, &nodes).into_iter().map(move |target| (target, kind));
     let asked = ProbeKind::common().flat_map(own);
     model.advance(at);
     asked
         .map(|(target, kind)| {
-            let seen = model.answer(&target, kind).1;
+            let seen = model.probe(&target, kind).1;
             Observation { target, path: ProbePath::Direct, kind, sent_at: at, finished_at: at, outcome: seen }
         })
         .collect()
@@ -51,7 +51,7 @@ fn what_was_seen_before_takes_nothing_from_the_allocator() {
     let playbooks = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
     let settings =
         FleetSettings { clusters: [("prod".to_owned(), cluster)].into(), playbooks, ..FleetSettings::default() };
-    let mut model = Model::well(3, Way::Talos, 1);
+    let mut model = ClusterModel::healthy(3, VipMode::Talos, 1);
     let mut fleet = FleetEngine::restore(&settings, &SavedState::default(), now(MonotonicTime(0)));
     let mut last = Vec::new();
     for second in 1..=60 {

@@ -16,7 +16,7 @@ use std::alloc::System;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use defib_model::lottery::Lottery;
+use defib_model::rng::SplitMix64;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use targets::TARGETS;
 
@@ -76,8 +76,8 @@ fn found(name: &str) -> Vec<Vec<u8>> {
     entries.map(|entry| std::fs::read(entry.path()).unwrap()).collect()
 }
 
-fn mutated(lottery: &mut Lottery, seeds: &[Vec<u8>]) -> Vec<u8> {
-    let mut bytes = lottery.pick(seeds).cloned().unwrap_or_default();
+fn mutated(lottery: &mut SplitMix64, seeds: &[Vec<u8>]) -> Vec<u8> {
+    let mut bytes = lottery.choose(seeds).cloned().unwrap_or_default();
     for _ in 0..lottery.between(1, 6) {
         let mut place = |length: usize| usize::try_from(lottery.between(0, length as u64)).unwrap();
         let (from, to) = (place(bytes.len()), place(bytes.len()));
@@ -89,7 +89,7 @@ fn mutated(lottery: &mut Lottery, seeds: &[Vec<u8>]) -> Vec<u8> {
                 bytes.splice(from..from, piece);
             }
             2 => {
-                let token = lottery.pick(&TOKENS).copied().unwrap_or_default();
+                let token = lottery.choose(&TOKENS).copied().unwrap_or_default();
                 bytes.splice(from..from, token.bytes());
             }
             3 => {
@@ -98,12 +98,12 @@ fn mutated(lottery: &mut Lottery, seeds: &[Vec<u8>]) -> Vec<u8> {
                 }
             }
             4 => {
-                let other = lottery.pick(seeds).cloned().unwrap_or_default();
+                let other = lottery.choose(seeds).cloned().unwrap_or_default();
                 let cut = usize::try_from(lottery.between(0, other.len() as u64)).unwrap();
                 bytes.splice(from..to, other[cut..].iter().copied().take(256));
             }
             _ => {
-                let token = lottery.pick(&TOKENS).copied().unwrap_or_default();
+                let token = lottery.choose(&TOKENS).copied().unwrap_or_default();
                 bytes.splice(from..to, token.repeat(40).bytes());
             }
         }
@@ -137,7 +137,7 @@ fn no_input_makes_it_panic_and_every_mistake_has_its_place() {
         }
         seeds.iter().for_each(|bytes| tried(name, target, bytes, "as it is"));
         found(name).iter().for_each(|bytes| tried(name, target, bytes, "found before"));
-        let mut lottery = Lottery::new(seed);
+        let mut lottery = SplitMix64::new(seed);
         for round in 0..rounds {
             let bytes = mutated(&mut lottery, &seeds);
             tried(name, target, &bytes, &format!("SEED={seed}, round {round}"));

@@ -22,10 +22,10 @@ use defib_engine::saved::SavedState;
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_model::Model;
-use defib_model::fault::{Fault, Kind};
-use defib_model::vip::Way;
-use defib_model::world::{self, BEGINS, World};
+use defib_model::ClusterModel;
+use defib_model::fault::{Fault, FaultKind};
+use defib_model::vip::VipMode;
+use defib_model::world::{self, START_TIME, SimulatedWorld};
 
 const EAST: &str = "east";
 const WEST: &str = "west";
@@ -58,7 +58,7 @@ impl Ports for Desk {
 
 /// Two clusters, and what was written of them.
 struct Stage {
-    worlds: BTreeMap<ClusterId, World>,
+    worlds: BTreeMap<ClusterId, SimulatedWorld>,
     driver: Driver<Desk>,
     now: MonotonicTime,
     wake: Option<MonotonicTime>,
@@ -68,7 +68,7 @@ struct Stage {
 }
 
 fn now(mono: MonotonicTime) -> ClockReading {
-    ClockReading { mono, wall: UnixMs(BEGINS.0.saturating_add_unsigned(mono.0)) }
+    ClockReading { mono, wall: UnixMs(START_TIME.0.saturating_add_unsigned(mono.0)) }
 }
 
 impl Stage {
@@ -79,15 +79,15 @@ impl Stage {
     /// With this limit on machines taken down in both together, and with what an earlier process left.
     fn with(per_fleet: RateLimit, saved: &SavedState) -> Stage {
         let playbooks = defib::playbook::load_playbooks(defib::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
-        let mut settings = world::settings(3, OperatingMode::Act, playbooks);
+        let mut settings = world::model_settings(3, OperatingMode::Act, playbooks);
         let cluster = settings.clusters.values().next().cloned().unwrap();
         settings.disruption_limits.per_fleet = per_fleet;
         settings.clusters = [EAST, WEST].map(|id| (id.to_owned(), cluster.clone())).into();
         let world = |(seed, id): (u64, &str)| {
             let alone = FleetSettings { clusters: [(id.to_owned(), cluster.clone())].into(), ..settings.clone() };
-            (id.to_owned(), World::new(&alone, Model::well(3, Way::KubeVip, seed), seed))
+            (id.to_owned(), SimulatedWorld::new(&alone, ClusterModel::healthy(3, VipMode::KubeVip, seed), seed))
         };
-        let mut worlds: BTreeMap<ClusterId, World> = [(1, EAST), (2, WEST)].map(world).into();
+        let mut worlds: BTreeMap<ClusterId, SimulatedWorld> = [(1, EAST), (2, WEST)].map(world).into();
         // The clusters have started before the program does.
         let began = MonotonicTime(7_000);
         worlds.values_mut().for_each(|world| drop(world.advance(began, false)));
@@ -98,18 +98,19 @@ impl Stage {
         stage
     }
 
-    fn break_(&mut self, cluster: &str, kind: Kind, node: &str) {
-        self.worlds.get_mut(cluster).unwrap().model.inflict(&Fault { kind, node: node.to_owned() });
+    fn break_(&mut self, cluster: &str, kind: FaultKind, node: &str) {
+        self.worlds.get_mut(cluster).unwrap().model.inject(&Fault { kind, node: node.to_owned() });
     }
 
-    fn mend(&mut self, cluster: &str, kind: Kind, node: &str) {
-        self.worlds.get_mut(cluster).unwrap().model.mend(&Fault { kind, node: node.to_owned() });
+    fn mend(&mut self, cluster: &str, kind: FaultKind, node: &str) {
+        self.worlds.get_mut(cluster).unwrap().model.clear_fault(&Fault { kind, node: node.to_owned() });
     }
 
     fn play(&mut self, for_: Duration) {
         let end = self.now + for_;
         loop {
-            let next = self.worlds.values().filter_map(World::next).chain(self.wake).min().unwrap_or(end);
+            let next =
+                self.worlds.values().filter_map(SimulatedWorld::next_event_at).chain(self.wake).min().unwrap_or(end);
             let at = next.max(self.now);
             if at > end {
                 self.now = end;
@@ -128,19 +129,19 @@ impl Stage {
             let (cluster, id) = (batch.cluster.clone(), batch.id);
             self.written.extend(batch.records.into_iter().map(|record| (self.now, cluster.clone(), record)));
             let stored = EngineEvent::BatchStored { cluster: cluster.clone(), batch: id, result: Ok(()) };
-            self.worlds.get_mut(&cluster).unwrap().tell(Duration::from_millis(2), stored);
+            self.worlds.get_mut(&cluster).unwrap().emit(Duration::from_millis(2), stored);
         }
         for (target, kind) in desk.wishes {
             // Both ask the same canary.
             let of = target.cluster().cloned().unwrap_or_else(|| EAST.to_owned());
-            self.worlds.get_mut(&of).unwrap().ask(&target, kind);
+            self.worlds.get_mut(&of).unwrap().request_probe(&target, kind);
         }
         for step in desk.steps {
             let (cluster, class) = (step.cluster().clone(), step.action().class());
             if class > ActionClass::Harmless {
                 self.started.push((self.now, cluster.clone(), class));
             }
-            self.worlds.get_mut(&cluster).unwrap().start(&step);
+            self.worlds.get_mut(&cluster).unwrap().start_step(&step);
         }
     }
 
@@ -156,8 +157,8 @@ impl Stage {
 #[test]
 fn one_machine_of_all_clusters_is_taken_down_at_a_time() {
     let mut stage = Stage::new();
-    stage.break_(EAST, Kind::HangEtcd, "cp2");
-    stage.break_(WEST, Kind::HangEtcd, "cp3");
+    stage.break_(EAST, FaultKind::HangEtcd, "cp2");
+    stage.break_(WEST, FaultKind::HangEtcd, "cp3");
     stage.play(Duration::from_secs(1_200));
 
     let [(first, one, ActionClass::Disruptive), (second, other, ActionClass::Disruptive)] = stage.started.as_slice()
@@ -186,9 +187,9 @@ fn one_machine_of_all_clusters_is_taken_down_at_a_time() {
 #[test]
 fn all_clusters_together_have_one_limit_on_machines_taken_down() {
     let mut stage = Stage::with(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &SavedState::default());
-    stage.break_(EAST, Kind::HangEtcd, "cp2");
+    stage.break_(EAST, FaultKind::HangEtcd, "cp2");
     stage.play(Duration::from_secs(600));
-    stage.break_(WEST, Kind::HangEtcd, "cp3");
+    stage.break_(WEST, FaultKind::HangEtcd, "cp3");
     stage.play(Duration::from_secs(4_800));
     let [(first, one, ActionClass::Disruptive), (second, other, ActionClass::Disruptive)] = stage.started.as_slice()
     else {
@@ -210,7 +211,7 @@ fn all_clusters_together_have_one_limit_on_machines_taken_down() {
 #[test]
 fn a_machine_that_was_taken_down_counts_also_after_its_cluster_has_left_the_configuration() {
     let [cluster, node, playbook, run, action] = ["north", "cp1", "reboot", "R-1", "reboot-node"].map(str::to_owned);
-    let (class, at, age, ended) = (ActionClass::Disruptive, BEGINS, Some(Duration::ZERO), RunEffect::Ended);
+    let (class, at, age, ended) = (ActionClass::Disruptive, START_TIME, Some(Duration::ZERO), RunEffect::Ended);
     let (unheard, changed_nothing) = (None, false);
     let spent = Reservation {
         cluster,
@@ -227,7 +228,7 @@ fn a_machine_that_was_taken_down_counts_also_after_its_cluster_has_left_the_conf
     };
     let saved = SavedState { reservations: vec![spent], ..SavedState::default() };
     let mut stage = Stage::with(RateLimit { count: 1, window: Duration::from_secs(3_600) }, &saved);
-    stage.break_(EAST, Kind::HangEtcd, "cp2");
+    stage.break_(EAST, FaultKind::HangEtcd, "cp2");
     stage.play(Duration::from_secs(400));
     let full = |(.., record): &(MonotonicTime, ClusterId, JournalRecord)| matches!(record, JournalRecord::Blocker { check: "budget", text, .. } if text.contains("all clusters: 1 of 1"));
     assert!(stage.started.is_empty() && stage.written.iter().any(full), "{:?}", stage.started);
@@ -236,8 +237,8 @@ fn a_machine_that_was_taken_down_counts_also_after_its_cluster_has_left_the_conf
 #[test]
 fn gentle_steps_in_two_clusters_do_not_wait_for_each_other() {
     let mut stage = Stage::new();
-    stage.break_(EAST, Kind::HangApiserver, "cp2");
-    stage.break_(WEST, Kind::HangApiserver, "cp3");
+    stage.break_(EAST, FaultKind::HangApiserver, "cp2");
+    stage.break_(WEST, FaultKind::HangApiserver, "cp3");
     stage.play(Duration::from_secs(70));
     let [(first, one, ActionClass::Service), (second, other, ActionClass::Service)] = stage.started.as_slice() else {
         panic!("{:?}", stage.started)
@@ -251,14 +252,14 @@ fn gentle_steps_in_two_clusters_do_not_wait_for_each_other() {
 #[test]
 fn two_outages_in_one_cluster_are_two_incidents_and_the_neighbour_has_none() {
     let mut stage = Stage::new();
-    stage.break_(EAST, Kind::StopKubelet, "cp1");
-    stage.break_(EAST, Kind::EtcdCannotStart, "cp3");
+    stage.break_(EAST, FaultKind::StopKubelet, "cp1");
+    stage.break_(EAST, FaultKind::EtcdCannotStart, "cp3");
     stage.play(Duration::from_secs(60));
     let mut east = roots(&stage, EAST);
     east.sort();
     assert_eq!(east, ["etcd-member-down cp3", "kubelet-down cp1"]);
     assert_eq!(roots(&stage, WEST), Vec::<String>::new());
-    stage.mend(EAST, Kind::EtcdCannotStart, "cp3");
+    stage.mend(EAST, FaultKind::EtcdCannotStart, "cp3");
     stage.play(Duration::from_secs(500));
     let left = roots(&stage, EAST);
     assert!(left.is_empty(), "{left:?} {:#?}", stage.written);

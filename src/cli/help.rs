@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::builder::PossibleValuesParser;
 use clap_complete::Shell;
-use defib_model::story;
+use defib_model::scenario;
 
 use super::{Exit, again, out, show};
 use crate::config::load_config_lenient;
@@ -86,7 +86,7 @@ pub(super) fn first(file: &Path) -> Exit {
 /// Prints the completions, with the names of the stories.
 pub(super) fn completions(command: clap::Command, shell: Shell) -> Exit {
     // clap takes only names that live as long as the program.
-    let stories: Vec<&'static str> = story::all().into_iter().map(|story| &*story.name.leak()).collect();
+    let stories: Vec<&'static str> = scenario::all().into_iter().map(|story| &*story.name.leak()).collect();
     let names = PossibleValuesParser::new(stories.iter().copied());
     let mut command = command.mut_subcommand("rehearse", |one| one.mut_arg("story", |story| story.value_parser(names)));
     let mut script = Vec::new();

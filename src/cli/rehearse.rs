@@ -26,8 +26,8 @@ use crate::report::timeline::{TimelineBuilder, TimelineEntry};
 use crate::report::{COLUMNS, line, with_invocation, wrap};
 use crate::yaml::did_you_mean;
 use crate::{compose, faults, playbook, private_files};
-use defib_model::bystander::Seen;
-use defib_model::story::{self, Story};
+use defib_model::observer::ModelEvent;
+use defib_model::scenario::{self, Scenario};
 use defib_model::world;
 use verdict::Verdict;
 
@@ -135,8 +135,8 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
         return list::main(typed.output);
     }
     let name = &typed.story;
-    let Some(story) = story::named(name) else {
-        let names: Vec<String> = story::all().into_iter().map(|story| story.name).collect();
+    let Some(story) = scenario::find(name) else {
+        let names: Vec<String> = scenario::all().into_iter().map(|story| story.name).collect();
         let hint = did_you_mean(name, names.iter().map(String::as_str));
         let hint = hint.unwrap_or_else(|| "defib rehearse --list shows all".to_owned());
         error_line(&format!("defib: no story {name}; {hint}"));
@@ -175,10 +175,10 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
         }
     };
     let anywhere = typed.keep.then_some(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-    let mut settings = world::settings(3, typed.mode.into(), playbooks);
+    let mut settings = world::model_settings(3, typed.mode.into(), playbooks);
     settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(|name| armed.contains(name)));
     if story.on_hypervisor.is_some() {
-        world::ask_hypervisor(&mut settings);
+        world::enable_hypervisor_probes(&mut settings);
     }
     let rehearsal = Rehearsal {
         settings,
@@ -194,10 +194,10 @@ pub(super) fn main(typed: &Typed, config: &Path) -> Exit {
 }
 
 /// Virtual seconds in a real one; none: as fast as it goes.
-fn times(speed: Option<Speed>, story: &Story, notifies: bool) -> Option<f64> {
+fn times(speed: Option<Speed>, story: &Scenario, notifies: bool) -> Option<f64> {
     match speed {
         None => {
-            let usual = ((story.lasts().as_secs_f64() + TAIL_S) / TAKES_S).round();
+            let usual = ((story.duration().as_secs_f64() + TAIL_S) / TAKES_S).round();
             Some(if notifies { usual.min(NOTIFY_SPEED_MAX) } else { usual })
         }
         Some(Speed::Times(times)) => Some(times),
@@ -312,10 +312,10 @@ impl Printer {
         }
         if let Some(timeline) = self.timeline.as_mut().filter(|_| self.text) {
             match told {
-                Told::Cue(cue) => timeline.on_cue(at, cue.breaks, &cue.text),
-                Told::Model(Seen::Service(node)) => timeline.on_vip_service(at, node.as_deref()),
-                Told::Model(Seen::Quorum(leader)) => timeline.on_quorum(at, leader.as_deref()),
-                Told::Model(Seen::Waits(node, wait)) => timeline.on_backoff(at, node, *wait),
+                Told::Cue(cue) => timeline.on_cue(at, cue.injects, &cue.text),
+                Told::Model(ModelEvent::Service(node)) => timeline.on_vip_service(at, node.as_deref()),
+                Told::Model(ModelEvent::Quorum(leader)) => timeline.on_quorum(at, leader.as_deref()),
+                Told::Model(ModelEvent::BackOff(node, wait)) => timeline.on_backoff(at, node, *wait),
                 Told::Record(record) => timeline.record(record),
                 Told::Deed(_) | Told::Listening(_) | Told::Proposed(_) | Told::Over(_) => {}
             }
@@ -397,7 +397,7 @@ fn when(at: UnixMs) -> String {
 }
 
 fn title(rehearsal: &Rehearsal, folder: &Folder) -> Vec<String> {
-    let Story { name, about, .. } = &rehearsal.story;
+    let Scenario { name, description: about, .. } = &rehearsal.story;
     let speed =
         rehearsal.speed.map_or("as fast as it goes".to_owned(), |speed| format!("{speed} virtual seconds a second"));
     let (mode, seed) = (rehearsal.settings.mode, rehearsal.seed);

@@ -11,8 +11,8 @@ use defib_engine::saved::SavedState;
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::{ClockReading, MonotonicTime};
-use defib_model::story::{self, Story};
-use defib_model::world::{self, BEGINS, CLUSTER, World};
+use defib_model::scenario::{self, Scenario};
+use defib_model::world::{self, CLUSTER, START_TIME, SimulatedWorld};
 
 use crate::api::{self, ClusterStateJson, FindingKeyJson, HealthLevel, StateContext, WatchedCluster};
 use crate::daemon::rehearsal::QUIET;
@@ -61,33 +61,33 @@ fn watched() -> WatchedCluster {
 /// Plays a story for as long as `defib rehearse` does. Returns the journal, and for each second from the first fault
 /// on the time, the engine's status and the number of rows.
 fn play(
-    story: &Story,
+    story: &Scenario,
     mode: OperatingMode,
     playbooks: &[Playbook],
 ) -> (Vec<RecordRow>, Vec<(ClockReading, ClusterStatus, usize)>) {
-    let mut settings = world::settings(3, mode, playbooks.to_vec());
+    let mut settings = world::model_settings(3, mode, playbooks.to_vec());
     let runs = |one: &&Playbook| !one.is_manual_only() && playbook::superseded_by(playbooks, one).is_none();
     let armed = |name: &String| playbooks.iter().filter(runs).any(|one| one.name == *name);
     settings.clusters.values_mut().for_each(|cluster| cluster.allowed_playbooks.retain(armed));
     if story.on_hypervisor.is_some() {
-        world::ask_hypervisor(&mut settings);
+        world::enable_hypervisor_probes(&mut settings);
     }
     let settled = HubSettings { mode, clusters: vec![watched()], simulated: true, ..HubSettings::default() };
-    let at = |mono: MonotonicTime| ClockReading { mono, wall: BEGINS.after(mono.since(MonotonicTime(0))) };
+    let at = |mono: MonotonicTime| ClockReading { mono, wall: START_TIME.after(mono.since(MonotonicTime(0))) };
     let (first, mut second) = (MonotonicTime(0) + QUIET, MonotonicTime(10_000));
-    let mut world = World::new(&settings, story.model(1), 1);
+    let mut world = SimulatedWorld::new(&settings, story.build_model(1), 1);
     let mut driver = Driver::new(&settings, &SavedState::default(), at(second), Asked::default());
-    let (mut cues, mut wake, mut served_for) = (story.cues.iter().peekable(), None, 0);
+    let (mut cues, mut wake, mut served_for) = (story.events.iter().peekable(), None, 0);
     let (mut rows, mut seconds) = (Vec::<NewRecord>::new(), Vec::new());
     let mut now = at(second);
     loop {
-        now = at([world.next(), wake].into_iter().flatten().fold(second, MonotonicTime::min).max(now.mono));
+        now = at([world.next_event_at(), wake].into_iter().flatten().fold(second, MonotonicTime::min).max(now.mono));
         while let Some(cue) = cues.next_if(|cue| first + cue.at <= now.mono) {
             for fault in &cue.faults {
-                if cue.breaks {
-                    world.model.inflict(fault)
+                if cue.injects {
+                    world.model.inject(fault)
                 } else {
-                    world.model.mend(fault)
+                    world.model.clear_fault(fault)
                 };
             }
         }
@@ -99,19 +99,19 @@ fn play(
         for batch in batches.drain(..) {
             rows.extend(records::to_write_batch(&batch, None).records);
             let stored = EngineEvent::BatchStored { cluster: batch.cluster, batch: batch.id, result: Ok(()) };
-            world.tell(Duration::from_millis(2), stored);
+            world.emit(Duration::from_millis(2), stored);
         }
         rows.extend(states.take_due_records(&settled, now));
-        probes.drain(..).for_each(|(target, kind)| world.ask(&target, kind));
-        steps.drain(..).for_each(|step| drop(world.start(&step)));
+        probes.drain(..).for_each(|(target, kind)| world.request_probe(&target, kind));
+        steps.drain(..).for_each(|step| drop(world.start_step(&step)));
         if now.mono < second {
             continue;
         }
         second = second + SECOND;
         let Some(status) = driver.status(&CLUSTER.to_owned()).filter(|_| now.mono >= first) else { continue };
         seconds.push((now, status.clone(), rows.len()));
-        let after = now.mono.since(first + story.lasts()).as_secs();
-        served_for = if after > 0 && world.model.takes_writes() { served_for + 1 } else { 0 };
+        let after = now.mono.since(first + story.duration()).as_secs();
+        served_for = if after > 0 && world.model.accepts_writes() { served_for + 1 } else { 0 };
         if served_for > 30 && status.run.is_none() && (!status.has_failure() || after >= 360) || after >= 1_200 {
             break;
         }
@@ -193,7 +193,7 @@ fn report_agrees(rows: &[RecordRow], status: &ClusterStatus, (mode, now): (Opera
     assert!(report.root == root || past_its_worst, "{when}: status has {root:?}, report {:?}", report.root);
 }
 
-fn agrees(story: &Story, mode: OperatingMode, playbooks: &[Playbook]) {
+fn agrees(story: &Scenario, mode: OperatingMode, playbooks: &[Playbook]) {
     let (rows, seconds) = play(story, mode, playbooks);
     let watched = watched();
     let about = watched.text_context(mode);
@@ -240,11 +240,11 @@ fn agrees(story: &Story, mode: OperatingMode, playbooks: &[Playbook]) {
 #[test]
 fn status_report_page_and_messages_agree_in_every_second_of_every_rehearsal() {
     let playbooks = playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).unwrap();
-    let observed = story::named("incident-a").map(|story| (story, OperatingMode::Observe));
-    let plays: Vec<_> = story::all().into_iter().map(|story| (story, OperatingMode::Act)).chain(observed).collect();
+    let observed = scenario::find("incident-a").map(|story| (story, OperatingMode::Observe));
+    let plays: Vec<_> = scenario::all().into_iter().map(|story| (story, OperatingMode::Act)).chain(observed).collect();
     assert!(plays.len() > 40);
     // Each failure prints its message, and the other stories are still played.
-    let fails = |(story, mode): &&(Story, OperatingMode)| {
+    let fails = |(story, mode): &&(Scenario, OperatingMode)| {
         std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| agrees(story, *mode, &playbooks))).is_err()
     };
     assert_eq!(plays.iter().filter(fails).map(|(story, _)| &story.name).collect::<Vec<_>>(), [""; 0]);

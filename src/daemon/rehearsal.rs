@@ -41,9 +41,9 @@ use crate::journal::{Journal, NewRecord, machines};
 use crate::web::{self, WebListener};
 use crate::{metrics, notify};
 use defib_model::STEP;
-use defib_model::bystander::Seen;
-use defib_model::story::{Cue, Story};
-use defib_model::world::{BEGINS, CLUSTER, World};
+use defib_model::observer::ModelEvent;
+use defib_model::scenario::{Scenario, ScenarioEvent};
+use defib_model::world::{CLUSTER, START_TIME, SimulatedWorld};
 
 /// The time before the first cue, from the model's beginning.
 pub const QUIET: Duration = Duration::from_secs(330);
@@ -60,7 +60,7 @@ const PAUSE_FILE_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Rehearsal {
     /// The faults and repairs, and their times.
-    pub story: Story,
+    pub story: Scenario,
     /// The program's settings: those of `model::world::settings`.
     pub settings: FleetSettings,
     /// The journal's folder. It must not have a journal yet.
@@ -83,11 +83,11 @@ pub enum Told<'a> {
     /// The dashboard is served at this address.
     Listening(SocketAddr),
     /// The story broke or repaired something in the model.
-    Cue(&'a Cue),
+    Cue(&'a ScenarioEvent),
     /// The program changed something in the model.
     Deed(&'a str),
     /// The model reacted.
-    Model(&'a Seen),
+    Model(&'a ModelEvent),
     /// The program wrote this record.
     Record(&'a NewRecord),
     /// This run waits for an operator's approval. Its record follows.
@@ -129,7 +129,7 @@ pub struct Played {
 /// The time of a record, from the first cue; `None` before it.
 #[must_use]
 pub fn since_first_cue(at: UnixMs) -> Option<Duration> {
-    let first = BEGINS.after(QUIET);
+    let first = START_TIME.after(QUIET);
     (at >= first).then(|| at.since(first))
 }
 
@@ -139,7 +139,7 @@ pub fn since_first_cue(at: UnixMs) -> Option<Duration> {
 /// [`DaemonError`], before the story began.
 pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_>)) -> Result<(), DaemonError> {
     let mut ends = signalled()?;
-    let (clock, hand) = Clock::simulated(BEGINS);
+    let (clock, hand) = Clock::simulated(START_TIME);
     hand.set(BEGINS_AT);
     let journal = Journal::open_simulated(&rehearsal.journal, clock.now().wall)?.journal;
     let Rehearsal { story, settings, seed, .. } = &rehearsal;
@@ -171,12 +171,12 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
     let (receivers, folder) = (rehearsal.notify.clone(), rehearsal.journal.clone());
     let receivers = (!receivers.is_empty()).then(|| tokio::sync::watch::channel(receivers).1);
     let telling = receivers.map(|receivers| tokio::spawn(notify::run(receivers, hub, kept, folder)));
-    let mut world = World::new(settings, story.model(*seed), *seed);
+    let mut world = SimulatedWorld::new(settings, story.build_model(*seed), *seed);
     let mut course = Course::new(&rehearsal);
     let (mut wake, mut taken, mut asked) = (Some(BEGINS_AT), 0, Vec::new());
     let mut pause_file_at = BEGINS_AT;
     let why = loop {
-        let next = [world.next(), wake, course.next_cue()].into_iter().flatten().min();
+        let next = [world.next_event_at(), wake, course.next_cue()].into_iter().flatten().min();
         let next = next.unwrap_or(clock.tick() + PAUSE_FILE_EVERY).max(clock.tick());
         tokio::select! {
             biased;
@@ -212,18 +212,18 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
             && let Some(answer) = answered.recv().await
         {
             taken += 1;
-            world.tell(WRITTEN_WITHIN, answer);
+            world.emit(WRITTEN_WITHIN, answer);
         }
         let Desk { wishes, steps } = std::mem::take(&mut driver.ports.outside);
         for (target, kind) in wishes {
-            world.ask(&target, kind);
+            world.request_probe(&target, kind);
         }
         for record in lines.try_iter() {
             tell(now.wall, Told::Record(&record));
             course.wrote(record);
         }
         for step in steps {
-            let deed = world.start(&step);
+            let deed = world.start_step(&step);
             if deed.action.class() > ActionClass::Harmless {
                 tell(now.wall, Told::Deed(&format!("DO    {} on {}, by {}", deed.action, deed.node, deed.id)));
             }
@@ -258,8 +258,8 @@ pub async fn rehearse(rehearsal: Rehearsal, mut tell: impl FnMut(UnixMs, Told<'_
 }
 
 /// The first step against the risk that the story is about. That risk existed before service was lost.
-fn prevention(story: &Story, nodes: &[NodeName], steps: impl Fn(&FindingKey) -> Vec<String>) -> Option<String> {
-    let mut rules = story.named.iter().filter_map(|name| diagnosis::find_rule(name));
+fn prevention(story: &Scenario, nodes: &[NodeName], steps: impl Fn(&FindingKey) -> Vec<String>) -> Option<String> {
+    let mut rules = story.expected_findings.iter().filter_map(|name| diagnosis::find_rule(name));
     let rule = rules.find(|rule| story.preventable && rule.class == Severity::Risk)?;
     steps(&rule.finding_key(nodes.first()?)).into_iter().next()
 }
@@ -267,8 +267,8 @@ fn prevention(story: &Story, nodes: &[NodeName], steps: impl Fn(&FindingKey) -> 
 /// How long service is away if nobody acts: the same story and seed, without defib. The result is like that of
 /// [`Played`], and it ends under the same conditions as a rehearsal.
 #[must_use]
-pub fn alone(story: &Story, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
-    let mut model = story.model(seed);
+pub fn alone(story: &Scenario, seed: u64) -> (Vec<(Duration, bool)>, Duration) {
+    let mut model = story.build_model(seed);
     let mut course = Course::of(story.clone(), None);
     let mut now = MonotonicTime(0);
     while course.ends(now, false, true).is_none() {

@@ -10,54 +10,53 @@ use defib_engine::observation::NodeName;
 use defib_engine::record::StepOutcome;
 use defib_engine::time::MonotonicTime;
 
-use super::lottery::Lottery;
-use super::node::Node;
+use super::node::SimulatedNode;
+use super::rng::SplitMix64;
 
 /// The state that the members share.
 #[derive(Clone, Debug)]
-pub struct Etcd {
+pub struct SimulatedEtcd {
     /// The leader, while it has a majority.
     pub leader: Option<NodeName>,
-    /// The term.
     pub term: u64,
     /// The index of the last entry that a majority accepted: one entry each millisecond, and none without a leader.
     pub index: u64,
     /// How many elections there were.
     pub elections: u64,
-    /// Members whose port their peers cannot reach. Each follows the leader, but gets no answer to its own requests.
-    pub unheard: BTreeSet<NodeName>,
+    /// Members whose peer port is unreachable. Each follows the leader but gets no response to its own requests.
+    pub peer_port_closed: BTreeSet<NodeName>,
     /// The members that reach each other and form a majority.
     pub majority: BTreeSet<NodeName>,
-    election_ends: Option<MonotonicTime>,
+    election_deadline: Option<MonotonicTime>,
     next_flap: MonotonicTime,
 }
 
-impl Etcd {
+impl SimulatedEtcd {
     /// A cluster that has a leader.
     #[must_use]
-    pub fn led_by(leader: NodeName) -> Etcd {
-        Etcd {
+    pub fn with_leader(leader: NodeName) -> SimulatedEtcd {
+        SimulatedEtcd {
             leader: Some(leader),
             term: 2,
             index: 0,
             elections: 1,
-            unheard: BTreeSet::new(),
+            peer_port_closed: BTreeSet::new(),
             majority: BTreeSet::new(),
-            election_ends: None,
+            election_deadline: None,
             next_flap: MonotonicTime(0),
         }
     }
 
-    /// A linearizable read through this member succeeds.
+    /// Whether a linearizable read through this member succeeds.
     #[must_use]
-    pub fn serves(&self, node: &NodeName) -> bool {
+    pub fn is_serving(&self, node: &NodeName) -> bool {
         self.leader.is_some() && self.majority.contains(node)
     }
 
     /// Moves the leadership from one member to another.
-    pub fn hand_over(&mut self, from: &NodeName, to: Option<&NodeName>) -> (Duration, StepOutcome) {
+    pub fn move_leader(&mut self, from: &NodeName, to: Option<&NodeName>) -> (Duration, StepOutcome) {
         match to {
-            Some(to) if self.leader.as_ref() == Some(from) && self.serves(to) => {
+            Some(to) if self.leader.as_ref() == Some(from) && self.is_serving(to) => {
                 self.leader = Some(to.clone());
                 self.term += 1;
                 self.elections += 1;
@@ -67,52 +66,58 @@ impl Etcd {
         }
     }
 
-    /// Advances the time to `now`. `cut` has the pairs of nodes that do not reach each other.
+    /// Advances the time to `now`. `partitions` lists the pairs of nodes that cannot reach each other.
     pub fn advance(
         &mut self,
-        nodes: &BTreeMap<NodeName, Node>,
-        cut: &BTreeSet<(NodeName, NodeName)>,
-        lottery: &mut Lottery,
+        nodes: &BTreeMap<NodeName, SimulatedNode>,
+        partitions: &BTreeSet<(NodeName, NodeName)>,
+        rng: &mut SplitMix64,
         now: MonotonicTime,
     ) {
         // A member that misses every heartbeat cannot lead or follow.
-        let lives =
-            |node: &Node| node.executes() && node.etcd.runs() && !node.ills.overcommitted && !node.ills.host_starves;
-        let hears = |a: &NodeName, b: &NodeName| {
-            let pair = |(from, to): &(NodeName, NodeName)| (from, to) == (a, b) || (from, to) == (b, a);
-            !cut.iter().any(pair) && !self.unheard.contains(a) && !self.unheard.contains(b)
+        let is_alive = |node: &SimulatedNode| {
+            node.is_up() && node.etcd.is_running() && !node.faults.overcommitted && !node.faults.host_starves
         };
-        let group = |of: &NodeName| -> BTreeSet<NodeName> { heard(nodes, of, lives, hears).cloned().collect() };
+        let connected = |a: &NodeName, b: &NodeName| {
+            let pair = |(from, to): &(NodeName, NodeName)| (from, to) == (a, b) || (from, to) == (b, a);
+            !partitions.iter().any(pair) && !self.peer_port_closed.contains(a) && !self.peer_port_closed.contains(b)
+        };
+        let group = |origin: &NodeName| -> BTreeSet<NodeName> {
+            reachable_members(nodes, origin, is_alive, connected).cloned().collect()
+        };
         let quorum = nodes.len() / 2 + 1;
-        let may_lead =
-            |name: &NodeName| nodes.get(name).is_some_and(lives) && heard(nodes, name, lives, hears).count() >= quorum;
+        let may_lead = |name: &NodeName| {
+            nodes.get(name).is_some_and(is_alive)
+                && reachable_members(nodes, name, is_alive, connected).count() >= quorum
+        };
         // A leader whose disk or CPU is too slow loses its followers every few seconds.
-        let weak = |name: &NodeName| nodes.get(name).is_some_and(|node| node.ills.starved || node.ills.slow_disk);
-        let flaps = self.leader.as_ref().is_some_and(weak) && now >= self.next_flap;
+        let is_slow =
+            |name: &NodeName| nodes.get(name).is_some_and(|node| node.faults.starved || node.faults.slow_disk);
+        let flaps = self.leader.as_ref().is_some_and(is_slow) && now >= self.next_flap;
         if self.leader.as_ref().is_some_and(|leader| !may_lead(leader)) || flaps {
             self.leader = None;
-            self.next_flap = now + Duration::from_millis(lottery.between(4_000, 9_000));
+            self.next_flap = now + Duration::from_millis(rng.between(4_000, 9_000));
         }
         if let Some(leader) = &self.leader {
-            if !heard(nodes, leader, lives, hears).eq(&self.majority) {
+            if !reachable_members(nodes, leader, is_alive, connected).eq(&self.majority) {
                 self.majority = group(leader);
             }
             self.index = now.0;
             return;
         }
         let candidates: Vec<NodeName> = nodes.keys().filter(|name| may_lead(name)).cloned().collect();
-        match self.election_ends {
+        match self.election_deadline {
             _ if candidates.is_empty() => {
                 self.majority.clear();
-                self.election_ends = None;
+                self.election_deadline = None;
             }
-            None => self.election_ends = Some(now + Duration::from_millis(lottery.between(1_000, 2_000))),
-            Some(ends) if now >= ends => {
-                self.leader = lottery.pick(&candidates).cloned();
+            None => self.election_deadline = Some(now + Duration::from_millis(rng.between(1_000, 2_000))),
+            Some(deadline) if now >= deadline => {
+                self.leader = rng.choose(&candidates).cloned();
                 self.majority = self.leader.as_ref().map(group).unwrap_or_default();
                 self.term += 1;
                 self.elections += 1;
-                self.election_ends = None;
+                self.election_deadline = None;
             }
             Some(_) => {}
         }
@@ -120,11 +125,14 @@ impl Etcd {
 }
 
 /// The working members that a node reaches, itself included.
-fn heard<'a>(
-    nodes: &'a BTreeMap<NodeName, Node>,
-    of: &'a NodeName,
-    lives: impl Fn(&Node) -> bool + 'a,
-    hears: impl Fn(&NodeName, &NodeName) -> bool + 'a,
+fn reachable_members<'a>(
+    nodes: &'a BTreeMap<NodeName, SimulatedNode>,
+    origin: &'a NodeName,
+    is_alive: impl Fn(&SimulatedNode) -> bool + 'a,
+    connected: impl Fn(&NodeName, &NodeName) -> bool + 'a,
 ) -> impl Iterator<Item = &'a NodeName> {
-    nodes.iter().filter(move |(name, node)| lives(node) && (*name == of || hears(of, name))).map(|(name, _)| name)
+    nodes
+        .iter()
+        .filter(move |(name, node)| is_alive(node) && (*name == origin || connected(origin, name)))
+        .map(|(name, _)| name)
 }

@@ -1,14 +1,13 @@
-//! The hosts of the modelled machines: what their hypervisor reports about each node's virtual machine, and what it
-//! does with it.
+//! The simulated hypervisor: what it reports about each node's VM, and how it executes VM operations.
 //!
 //! In a model with a hypervisor, only the node's `machine` says whether the VM is off, paused or running. A host that
-//! boots starts its VMs, except those that a person stopped. Steps end as on Proxmox VE:
+//! boots starts its VMs, except those that an operator stopped. Operations behave as on Proxmox VE:
 //!
 //! - A lock refuses every step. One exception: a VM that is being backed up can be resumed.
 //! - A reset fails while QEMU hangs, and leaves a paused VM paused.
 //! - If the interface of the host hangs, the result of the step is unknown.
 //!
-//! Left out: other guests, except for the resources that they use.
+//! Other guests are modelled only by the resources that they use.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,250 +20,246 @@ use defib_engine::observation::{
 use defib_engine::record::StepOutcome;
 use defib_engine::time::MonotonicTime;
 
-use super::Model;
-use super::node::{Machine, Node};
+use super::ClusterModel;
+use super::node::{MachineState, SimulatedNode};
 
-/// The share of a guest without a configured share, under cgroup v2.
-const UNITS_DEFAULT: u64 = 100;
+/// The CPU weight of a guest without a configured one, under cgroup v2.
+const DEFAULT_CPU_UNITS: u64 = 100;
 /// The hardware threads of a host, and its memory.
-const THREADS: u64 = 16;
-const MEMORY_BYTES: u64 = 64 << 30;
-/// The virtual processors and the memory of each guest, and of all other guests of a host together.
+const HOST_THREADS: u64 = 16;
+const HOST_MEMORY_BYTES: u64 = 64 << 30;
+/// The vCPUs and the memory of each guest, and of all other guests of a host together.
 const GUEST_THREADS: u64 = 4;
-const GUEST_BYTES: u64 = super::memory::USUAL_BYTES;
+const GUEST_BYTES: u64 = super::memory::DEFAULT_BYTES;
 const OTHERS_THREADS: u64 = 8;
 const OTHERS_BYTES: u64 = 16 << 30;
-/// The VM of the first node has the number after this one.
-const FIRST_ID: u64 = 100;
-/// How long a connection attempt waits for a host that does not answer.
-const DIAL: Duration = Duration::from_secs(1);
-/// How long the host waits for a QEMU that hangs: before it reports without it, and before it gives up a command.
-const QMP_SILENT: Duration = Duration::from_millis(3_150);
-const RESET_GIVEN_UP: Duration = Duration::from_secs(6);
-const RESUME_GIVEN_UP: Duration = Duration::from_secs(60);
-/// How long a host waits for another host before it answers 595.
-const PEER_GIVES_UP: Duration = Duration::from_millis(3_070);
+/// A node's VM ID is this value plus the node's number.
+const VM_ID_BASE: u64 = 100;
+/// How long a connection attempt waits for an unresponsive host.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the host waits for a hung QEMU: before it reports a status without it, and before it fails a command.
+const QMP_STATUS_TIMEOUT: Duration = Duration::from_millis(3_150);
+const RESET_TIMEOUT: Duration = Duration::from_secs(6);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a host waits for another host before it responds with 595.
+const PEER_PROXY_TIMEOUT: Duration = Duration::from_millis(3_070);
 /// How long a machine needs to shut down from inside.
-const LEAVES_WITHIN: Duration = Duration::from_secs(20);
+const SHUTDOWN_DURATION: Duration = Duration::from_secs(20);
 /// The user who stops a machine on purpose.
-const PERSON: &str = "root@pam";
+const OPERATOR_USER: &str = "root@pam";
 
-/// One host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Host {
-    /// It is off, so its kernel does not answer.
+pub struct SimulatedHost {
+    /// The host is off, so its kernel does not respond.
     pub down: bool,
-    /// Its kernel answers, but its API does not.
-    pub hung: bool,
-    /// Other guests use all free processor time.
+    /// The host's kernel responds, but its API does not.
+    pub api_hung: bool,
+    /// Other guests use all free CPU time.
     pub busy: bool,
-    /// They use so much that a guest without a larger share gets almost nothing.
-    pub starves: bool,
-    /// It reports states, but no figures.
-    pub figureless: bool,
+    /// Other guests use so much CPU that a guest without a larger share gets almost none.
+    pub starves_guests: bool,
+    /// The host reports states but no metrics.
+    pub no_metrics: bool,
 }
 
 /// The part of a node's virtual machine that the node's `machine` does not describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Guest {
-    /// The host that runs it.
+pub struct SimulatedGuest {
     pub host: String,
-    /// A person stopped it.
+    /// An operator stopped the VM.
     pub stopped_on_purpose: bool,
-    /// The person stopped it from inside, so no task of the host shows it.
-    pub from_inside: bool,
-    /// The lock on its configuration.
+    /// The operator shut it down from inside, so no host task shows the stop.
+    pub stopped_from_inside: bool,
+    /// The lock on the VM's configuration.
     pub lock: Option<String>,
-    /// Its share of the host's processors.
+    /// The VM's CPU weight on its host.
     pub cpu_units: u64,
-    /// It hangs in an endless loop. Otherwise it hangs without using the processor.
-    pub pegged: bool,
-    /// Its QEMU does not answer.
+    /// The VM hangs in a busy loop, rather than without using CPU.
+    pub spinning: bool,
+    /// The VM's QEMU process does not respond.
     pub qemu_hung: bool,
-    /// It was reset while it was paused.
+    /// The VM was reset while it was paused.
     pub was_reset: bool,
 }
 
 /// The hosts and their guests.
 #[derive(Clone, Debug, Default)]
-pub struct Hypervisor {
+pub struct SimulatedHypervisor {
     /// By name.
-    pub hosts: BTreeMap<String, Host>,
+    pub hosts: BTreeMap<String, SimulatedHost>,
     /// By node.
-    pub guests: BTreeMap<NodeName, Guest>,
+    pub guests: BTreeMap<NodeName, SimulatedGuest>,
 }
 
-impl Hypervisor {
-    /// Distributes these nodes over at most three hosts. The first host runs `together` of them.
+impl SimulatedHypervisor {
+    /// Distributes these nodes over at most three hosts. The first host runs `colocated` of them.
     #[must_use]
-    pub fn of<'a>(nodes: impl Iterator<Item = &'a NodeName>, together: usize) -> Hypervisor {
-        let mut beneath = Hypervisor::default();
-        for (place, node) in nodes.enumerate() {
-            let host = format!("pve{}", place.saturating_sub(together.saturating_sub(1)) % 3 + 1);
-            beneath.hosts.entry(host.clone()).or_default();
-            let guest = Guest {
+    pub fn new<'a>(nodes: impl Iterator<Item = &'a NodeName>, colocated: usize) -> SimulatedHypervisor {
+        let mut hypervisor = SimulatedHypervisor::default();
+        for (index, node) in nodes.enumerate() {
+            let host = format!("pve{}", index.saturating_sub(colocated.saturating_sub(1)) % 3 + 1);
+            hypervisor.hosts.entry(host.clone()).or_default();
+            let guest = SimulatedGuest {
                 host,
                 stopped_on_purpose: false,
-                from_inside: false,
+                stopped_from_inside: false,
                 lock: None,
                 cpu_units: PRIORITY_CPU_UNITS,
-                pegged: false,
+                spinning: false,
                 qemu_hung: false,
                 was_reset: false,
             };
-            beneath.guests.insert(node.clone(), guest);
+            hypervisor.guests.insert(node.clone(), guest);
         }
-        beneath
+        hypervisor
     }
 
-    /// The host of a node.
     #[must_use]
-    pub fn host(&self, node: &NodeName) -> Option<&Host> {
+    pub fn host(&self, node: &NodeName) -> Option<&SimulatedHost> {
         self.hosts.get(&self.guests.get(node)?.host)
     }
 
-    /// Whether its host is busy, and its share is no larger than that of the others.
-    fn is_short(&self, node: &NodeName) -> bool {
+    /// Whether the node's host is busy and the VM's share is no larger than that of other guests.
+    fn is_cpu_contended(&self, node: &NodeName) -> bool {
         let share = self.guests.get(node).map_or(0, |guest| guest.cpu_units);
-        share <= UNITS_DEFAULT && self.host(node).is_some_and(|host| host.busy)
+        share <= DEFAULT_CPU_UNITS && self.host(node).is_some_and(|host| host.busy)
     }
 }
 
 /// The faults of a virtual machine or its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Beneath {
-    /// The VM ends.
-    Stopped { on_purpose: bool },
-    /// A person shuts the machine down from inside.
+pub(super) enum VmFault {
+    /// The VM stops.
+    Stopped {
+        on_purpose: bool,
+    },
+    /// An operator shuts the machine down from inside.
     ShutDown,
     /// The VM is paused; the value says how.
-    Halted(Machine),
-    /// A person paused the VM and reset it.
+    Halted(MachineState),
+    /// An operator paused the VM and reset it.
     Reset,
     /// The guest is in an endless loop.
-    Pegged,
+    Spinning,
     /// The VM's QEMU waits for its disk, and so everything in the VM hangs.
     QemuHung,
     /// A backup locks the VM.
     Backup,
-    /// A fault of the host.
-    Host(OfHost),
+    Host(HostFault),
 }
 
 /// The faults of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OfHost {
-    /// It is off.
+pub(super) enum HostFault {
+    /// The host is off.
     Down,
-    /// It has no free processor time, and the VM's share is no larger than that of others.
+    /// The host has no free CPU time, and the VM's share is no larger than that of other guests.
     Busy,
-    /// The same, and the VM gets almost no processor time.
-    Starves,
-    /// Its API hangs.
-    Hung,
-    /// It reports no figures.
-    Figureless,
+    /// Like `Busy`, and the VM gets almost no CPU time.
+    StarvesGuests,
+    ApiHung,
+    NoMetrics,
 }
 
-impl Model {
+impl ClusterModel {
     /// Starts or ends a fault of a node's VM or its host. Does nothing without a hypervisor.
-    pub(super) fn turn_beneath(&mut self, name: &NodeName, what: Beneath, ill: bool) {
+    pub(super) fn set_vm_fault(&mut self, name: &NodeName, fault: VmFault, active: bool) {
         let now = self.now;
-        if let Beneath::Host(what) = what {
-            return self.turn_host(name, what, ill);
+        if let VmFault::Host(fault) = fault {
+            return self.set_host_fault(name, fault, active);
         }
-        let Some(beneath) = &mut self.hypervisor else { return };
-        let (Some(node), Some(guest)) = (self.nodes.get_mut(name), beneath.guests.get_mut(name)) else { return };
-        if ill { breaks(node, guest, what, now) } else { mends(node, guest, what, now) }
+        let Some(hypervisor) = &mut self.hypervisor else { return };
+        let (Some(node), Some(guest)) = (self.nodes.get_mut(name), hypervisor.guests.get_mut(name)) else { return };
+        if active { inject_vm_fault(node, guest, fault, now) } else { clear_vm_fault(node, guest, fault, now) }
     }
 
-    fn turn_host(&mut self, name: &NodeName, what: OfHost, ill: bool) {
+    fn set_host_fault(&mut self, name: &NodeName, fault: HostFault, active: bool) {
         let now = self.now;
-        let Some(beneath) = &mut self.hypervisor else { return };
-        let Some(guest) = beneath.guests.get_mut(name) else { return };
-        let own = guest.host.clone();
-        if ill && matches!(what, OfHost::Busy | OfHost::Starves) {
-            guest.cpu_units = UNITS_DEFAULT;
+        let Some(hypervisor) = &mut self.hypervisor else { return };
+        let Some(guest) = hypervisor.guests.get_mut(name) else { return };
+        let host_name = guest.host.clone();
+        if active && matches!(fault, HostFault::Busy | HostFault::StarvesGuests) {
+            guest.cpu_units = DEFAULT_CPU_UNITS;
         }
-        let Some(host) = beneath.hosts.get_mut(&own) else { return };
-        match what {
-            OfHost::Down => host.down = ill,
-            OfHost::Busy => host.busy = ill,
-            OfHost::Starves => (host.busy, host.starves) = (ill, ill),
-            OfHost::Hung => host.hung = ill,
-            OfHost::Figureless => host.figureless = ill,
+        let Some(host) = hypervisor.hosts.get_mut(&host_name) else { return };
+        match fault {
+            HostFault::Down => host.down = active,
+            HostFault::Busy => host.busy = active,
+            HostFault::StarvesGuests => (host.busy, host.starves_guests) = (active, active),
+            HostFault::ApiHung => host.api_hung = active,
+            HostFault::NoMetrics => host.no_metrics = active,
         }
-        if what == OfHost::Down && !ill {
-            let started = beneath.guests.iter().filter(|(_, guest)| guest.host == own && !guest.stopped_on_purpose);
+        if fault == HostFault::Down && !active {
+            let started =
+                hypervisor.guests.iter().filter(|(_, guest)| guest.host == host_name && !guest.stopped_on_purpose);
             for (name, _) in started {
-                if let Some(node) = self.nodes.get_mut(name).filter(|node| node.machine == Machine::Off) {
+                if let Some(node) = self.nodes.get_mut(name).filter(|node| node.machine == MachineState::Off) {
                     node.reboot(now);
                 }
             }
         }
     }
 
-    /// Applies the state of the hosts to their machines. A machine is off while its host is off, and lacks the
-    /// processor time that its host does not give. When a machine no longer hangs, the reason for the hang is cleared.
-    pub(super) fn settle_beneath(&mut self) {
-        let Some(beneath) = &mut self.hypervisor else { return };
+    /// Applies the state of the hosts to their machines. A machine is off while its host is off, and lacks the CPU time
+    /// that its host denies it. When a machine no longer hangs, the cause of the hang is cleared.
+    pub(super) fn sync_hypervisor(&mut self) {
+        let Some(hypervisor) = &mut self.hypervisor else { return };
         for (name, node) in &mut self.nodes {
-            let host = beneath.host(name);
-            node.ills.host_short = beneath.is_short(name);
-            node.ills.host_starves = node.ills.host_short && host.is_some_and(|host| host.starves);
-            if host.is_some_and(|host| host.down) && node.machine != Machine::Off {
-                node.switch_off(self.now);
+            let host = hypervisor.host(name);
+            node.faults.host_contended = hypervisor.is_cpu_contended(name);
+            node.faults.host_starves = node.faults.host_contended && host.is_some_and(|host| host.starves_guests);
+            if host.is_some_and(|host| host.down) && node.machine != MachineState::Off {
+                node.power_off(self.now);
             }
-            if let Some(guest) = beneath.guests.get_mut(name).filter(|_| node.machine != Machine::Hung) {
-                (guest.pegged, guest.qemu_hung) = (false, false);
+            if let Some(guest) = hypervisor.guests.get_mut(name).filter(|_| node.machine != MachineState::Hung) {
+                (guest.spinning, guest.qemu_hung) = (false, false);
             }
         }
     }
 
-    /// The answer of a node's hypervisor, and how long it takes.
-    pub(super) fn beneath(&self, name: &NodeName, kind: ProbeKind) -> (Duration, ProbeOutcome) {
-        let silent = |stage, after: Duration| {
-            (after.min(kind.deadline()), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
+    /// Returns the latency and the outcome of a probe of a node's hypervisor.
+    pub(super) fn probe_hypervisor(&self, name: &NodeName, kind: ProbeKind) -> (Duration, ProbeOutcome) {
+        let timeout = |stage, delay: Duration| {
+            (delay.min(kind.deadline()), ProbeOutcome::Unhealthy(ProbeFailure::Timeout(stage)))
         };
-        let known = self
-            .hypervisor
-            .as_ref()
-            .and_then(|beneath| Some((beneath, beneath.guests.get(name)?, beneath.host(name)?, self.nodes.get(name)?)));
+        let known = self.hypervisor.as_ref().and_then(|hypervisor| {
+            Some((hypervisor, hypervisor.guests.get(name)?, hypervisor.host(name)?, self.nodes.get(name)?))
+        });
         match known {
-            None => silent(TimeoutStage::Connect, DIAL),
-            // Another host of the cluster answers, and says that this one does not.
-            Some((beneath, _, host, _))
-                if host.down && kind == ProbeKind::HypervisorVm && beneath.hosts.values().any(|host| !host.down) =>
+            None => timeout(TimeoutStage::Connect, CONNECT_TIMEOUT),
+            // Another host of the cluster responds and reports this one as unreachable.
+            Some((hypervisor, _, host, _))
+                if host.down && kind == ProbeKind::HypervisorVm && hypervisor.hosts.values().any(|host| !host.down) =>
             {
                 let no_route = ProbeFailure::Status { code: 595, detail: "No route to host".to_owned() };
-                (PEER_GIVES_UP, ProbeOutcome::Unhealthy(no_route))
+                (PEER_PROXY_TIMEOUT, ProbeOutcome::Unhealthy(no_route))
             }
-            Some((_, _, host, _)) if host.down => silent(TimeoutStage::Connect, DIAL),
-            Some((_, _, host, _)) if host.hung => silent(TimeoutStage::Response, kind.deadline()),
-            Some((beneath, guest, host, _)) if kind == ProbeKind::HypervisorHost => {
-                let facts = self.host_facts(beneath, &guest.host, host);
+            Some((_, _, host, _)) if host.down => timeout(TimeoutStage::Connect, CONNECT_TIMEOUT),
+            Some((_, _, host, _)) if host.api_hung => timeout(TimeoutStage::Response, kind.deadline()),
+            Some((hypervisor, guest, host, _)) if kind == ProbeKind::HypervisorHost => {
+                let facts = self.host_facts(hypervisor, &guest.host, host);
                 (Duration::ZERO, ProbeOutcome::Healthy(ProbeData::HypervisorHost(Box::new(facts))))
             }
             Some((_, guest, host, node)) => {
-                let mut vm = virtual_machine(guest, node);
-                if host.figureless {
+                let mut vm = vm_facts(guest, node);
+                if host.no_metrics {
                     (vm.cpu_percent, vm.pressure_cpu_percent) = (None, None);
                 }
-                let after = if guest.qemu_hung { QMP_SILENT } else { Duration::ZERO };
-                (after, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))))
+                let delay = if guest.qemu_hung { QMP_STATUS_TIMEOUT } else { Duration::ZERO };
+                (delay, ProbeOutcome::Healthy(ProbeData::HypervisorVm(Box::new(vm))))
             }
         }
     }
 
-    fn host_facts(&self, beneath: &Hypervisor, name: &str, host: &Host) -> HypervisorHost {
+    fn host_facts(&self, hypervisor: &SimulatedHypervisor, name: &str, host: &SimulatedHost) -> HypervisorHost {
         let name = name.to_owned();
-        if host.figureless {
+        if host.no_metrics {
             return HypervisorHost { name, ..HypervisorHost::default() };
         }
-        let on = || beneath.guests.iter().filter(|(_, guest)| guest.host == name);
-        let nodes: Vec<&Node> = on().filter_map(|(node, _)| self.nodes.get(node)).collect();
-        let running = u64::try_from(nodes.iter().filter(|node| node.machine != Machine::Off).count()).unwrap_or(0);
-        let busy = host.busy || nodes.iter().any(|node| node.ills.lacks_cpu());
+        let guests_on_host = || hypervisor.guests.iter().filter(|(_, guest)| guest.host == name);
+        let nodes: Vec<&SimulatedNode> = guests_on_host().filter_map(|(node, _)| self.nodes.get(node)).collect();
+        let running = u64::try_from(nodes.iter().filter(|node| node.machine != MachineState::Off).count()).unwrap_or(0);
+        let busy = host.busy || nodes.iter().any(|node| node.faults.lacks_cpu());
         let promised_bytes = OTHERS_BYTES + running * GUEST_BYTES;
         let neighbour = |id: u64, cpus_used| GuestUsage {
             id: 200 + id,
@@ -274,139 +269,150 @@ impl Model {
             container: false,
             can_be_limited: true,
         };
-        let backup = |(node, _): (&NodeName, &Guest)| HostTask {
+        let backup = |(node, _): (&NodeName, &SimulatedGuest)| HostTask {
             kind: "vzdump".to_owned(),
-            guest: self.nodes.get(node).map(|node| FIRST_ID + node.number),
+            guest: self.nodes.get(node).map(|node| VM_ID_BASE + node.number),
         };
         HypervisorHost {
             cpu_percent: Some(if busy { 99.0 } else { 30.0 }),
-            cpus: Some(THREADS),
-            cpus_allocated: Some(OTHERS_THREADS + running * GUEST_THREADS + if busy { 4 * THREADS } else { 0 }),
-            memory_total_bytes: Some(MEMORY_BYTES),
+            cpus: Some(HOST_THREADS),
+            cpus_allocated: Some(OTHERS_THREADS + running * GUEST_THREADS + if busy { 4 * HOST_THREADS } else { 0 }),
+            memory_total_bytes: Some(HOST_MEMORY_BYTES),
             memory_used_bytes: Some(promised_bytes),
             memory_allocated_bytes: Some(promised_bytes),
             guests: if host.busy { vec![neighbour(1, 9.5), neighbour(2, 5.0)] } else { Vec::new() },
-            tasks: on().filter(|(_, guest)| guest.lock.is_some()).map(backup).collect(),
-            other_hosts: beneath
+            tasks: guests_on_host().filter(|(_, guest)| guest.lock.is_some()).map(backup).collect(),
+            other_hosts: hypervisor
                 .hosts
                 .iter()
-                .filter(|(other, it)| **other != name && !it.down)
-                .map(|(other, _)| other.clone())
+                .filter(|(other_name, other_host)| **other_name != name && !other_host.down)
+                .map(|(other_name, _)| other_name.clone())
                 .collect(),
             name,
             ..HypervisorHost::default()
         }
     }
 
-    /// Carries out a command for a node's VM. Returns how long it takes, and its result.
-    pub(super) fn order_beneath(&mut self, name: &NodeName, deed: VmOperation) -> (Duration, StepOutcome) {
+    /// Runs an operation on a node's VM. Returns its duration and outcome.
+    pub(super) fn run_vm_operation(&mut self, name: &NodeName, operation: VmOperation) -> (Duration, StepOutcome) {
         let now = self.now;
-        let failed = |after_ms, why: String| (Duration::from_millis(after_ms), StepOutcome::Failed(why));
-        let Some(beneath) = &mut self.hypervisor else { return failed(1, "no hypervisor is modelled".to_owned()) };
-        let Some(host) = beneath.host(name).cloned() else { return failed(1, format!("{name} is not known")) };
-        let (Some(node), Some(guest)) = (self.nodes.get_mut(name), beneath.guests.get_mut(name)) else {
+        let failed = |after_ms, reason: String| (Duration::from_millis(after_ms), StepOutcome::Failed(reason));
+        let Some(hypervisor) = &mut self.hypervisor else { return failed(1, "no hypervisor is modelled".to_owned()) };
+        let Some(host) = hypervisor.host(name).cloned() else { return failed(1, format!("{name} is not known")) };
+        let (Some(node), Some(guest)) = (self.nodes.get_mut(name), hypervisor.guests.get_mut(name)) else {
             return failed(1, format!("{name} is not known"));
         };
         if self.isolated || host.down {
             return failed(1_000, format!("cannot dial {}: connect-timeout", guest.host));
         }
-        if host.hung {
+        if host.api_hung {
             return (Duration::from_secs(30), StepOutcome::Unknown(format!("{}: response-timeout", guest.host)));
         }
-        let ended = obeys(node, guest, deed, now);
-        self.settle_beneath();
-        ended
+        let result = apply_vm_operation(node, guest, operation, now);
+        self.sync_hypervisor();
+        result
     }
 }
 
-/// Starts a fault of a VM.
-fn breaks(node: &mut Node, guest: &mut Guest, what: Beneath, now: MonotonicTime) {
-    match what {
-        Beneath::Stopped { on_purpose } => {
-            node.switch_off(now);
-            (guest.stopped_on_purpose, guest.from_inside) = (on_purpose, false);
+fn inject_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: VmFault, now: MonotonicTime) {
+    match fault {
+        VmFault::Stopped { on_purpose } => {
+            node.power_off(now);
+            (guest.stopped_on_purpose, guest.stopped_from_inside) = (on_purpose, false);
         }
-        Beneath::ShutDown if node.executes() => {
-            node.ills.leaves_at = Some(now + LEAVES_WITHIN);
-            (guest.stopped_on_purpose, guest.from_inside) = (true, true);
+        VmFault::ShutDown if node.is_up() => {
+            node.faults.shuts_down_at = Some(now + SHUTDOWN_DURATION);
+            (guest.stopped_on_purpose, guest.stopped_from_inside) = (true, true);
         }
-        Beneath::Backup => guest.lock = Some("backup".to_owned()),
+        VmFault::Backup => guest.lock = Some("backup".to_owned()),
         // A machine that is off cannot be paused, and a paused machine cannot hang.
-        Beneath::Halted(how) if node.machine != Machine::Off => (node.machine, guest.was_reset) = (how, false),
-        Beneath::Reset if node.machine != Machine::Off => stand_still_anew(node, guest, now),
-        Beneath::Pegged if node.machine == Machine::Up => (node.machine, guest.pegged) = (Machine::Hung, true),
-        Beneath::QemuHung if node.machine == Machine::Up => (node.machine, guest.qemu_hung) = (Machine::Hung, true),
+        VmFault::Halted(state) if node.machine != MachineState::Off => (node.machine, guest.was_reset) = (state, false),
+        VmFault::Reset if node.machine != MachineState::Off => reset_paused(node, guest, now),
+        VmFault::Spinning if node.machine == MachineState::Up => {
+            (node.machine, guest.spinning) = (MachineState::Hung, true)
+        }
+        VmFault::QemuHung if node.machine == MachineState::Up => {
+            (node.machine, guest.qemu_hung) = (MachineState::Hung, true)
+        }
         _ => {}
     }
 }
 
-/// Ends a fault of a VM, as a person would.
-fn mends(node: &mut Node, guest: &mut Guest, what: Beneath, now: MonotonicTime) {
-    match what {
-        Beneath::Stopped { .. } | Beneath::ShutDown => {
-            (guest.stopped_on_purpose, guest.from_inside, node.ills.leaves_at) = (false, false, None);
-            if node.machine == Machine::Off {
+/// Clears a VM fault, as an operator would.
+fn clear_vm_fault(node: &mut SimulatedNode, guest: &mut SimulatedGuest, fault: VmFault, now: MonotonicTime) {
+    match fault {
+        VmFault::Stopped { .. } | VmFault::ShutDown => {
+            (guest.stopped_on_purpose, guest.stopped_from_inside, node.faults.shuts_down_at) = (false, false, None);
+            if node.machine == MachineState::Off {
                 node.reboot(now);
             }
         }
-        Beneath::Backup => guest.lock = None,
-        Beneath::Halted(how) if node.machine == how => wakes(node, guest, now),
-        Beneath::Reset if node.machine == Machine::Paused => wakes(node, guest, now),
-        Beneath::Pegged if node.machine == Machine::Hung => node.machine = Machine::Up,
-        // The person stops and starts the VM.
-        Beneath::QemuHung if guest.qemu_hung => node.reboot(now),
+        VmFault::Backup => guest.lock = None,
+        VmFault::Halted(state) if node.machine == state => resume(node, guest, now),
+        VmFault::Reset if node.machine == MachineState::Paused => resume(node, guest, now),
+        VmFault::Spinning if node.machine == MachineState::Hung => node.machine = MachineState::Up,
+        // The operator stops and starts the VM.
+        VmFault::QemuHung if guest.qemu_hung => node.reboot(now),
         _ => {}
     }
 }
 
 /// Resets a paused machine. Everything that ran in it is gone, and it stays paused until it is resumed.
-fn stand_still_anew(node: &mut Node, guest: &mut Guest, now: MonotonicTime) {
+fn reset_paused(node: &mut SimulatedNode, guest: &mut SimulatedGuest, now: MonotonicTime) {
     node.reboot(now);
-    (node.machine, guest.was_reset) = (Machine::Paused, true);
+    (node.machine, guest.was_reset) = (MachineState::Paused, true);
 }
 
 /// Resumes a machine. It continues where it was paused; after a reset it boots.
-fn wakes(node: &mut Node, guest: &mut Guest, now: MonotonicTime) {
-    if std::mem::take(&mut guest.was_reset) { node.reboot(now) } else { node.machine = Machine::Up }
+fn resume(node: &mut SimulatedNode, guest: &mut SimulatedGuest, now: MonotonicTime) {
+    if std::mem::take(&mut guest.was_reset) { node.reboot(now) } else { node.machine = MachineState::Up }
 }
 
-/// Carries out a command on a host that answers. Returns how long it takes, and its result.
-fn obeys(node: &mut Node, guest: &mut Guest, deed: VmOperation, now: MonotonicTime) -> (Duration, StepOutcome) {
-    let id = FIRST_ID + node.number;
-    let refused = |why: String| (Duration::from_secs(1), StepOutcome::Refused(why));
-    let done = |what: &str| (Duration::from_millis(300), StepOutcome::Done(what.to_owned()));
+/// Applies an operation on a responsive host. Returns its duration and outcome.
+fn apply_vm_operation(
+    node: &mut SimulatedNode,
+    guest: &mut SimulatedGuest,
+    operation: VmOperation,
+    now: MonotonicTime,
+) -> (Duration, StepOutcome) {
+    let id = VM_ID_BASE + node.number;
+    let refused = |reason: String| (Duration::from_secs(1), StepOutcome::Refused(reason));
+    let done = |detail: &str| (Duration::from_millis(300), StepOutcome::Done(detail.to_owned()));
     // On Proxmox VE, the refusal is in the result of the task.
-    if let Some(lock) = guest.lock.as_ref().filter(|lock| deed != VmOperation::Resume || *lock != "backup") {
+    if let Some(lock) = guest.lock.as_ref().filter(|lock| operation != VmOperation::Resume || *lock != "backup") {
         return refused(format!("VM is locked ({lock})"));
     }
-    if guest.qemu_hung && matches!(deed, VmOperation::Reset | VmOperation::Resume) {
-        let why = format!("VM {id} qmp command failed - unable to connect to VM {id} qmp socket - timeout");
-        return (if deed == VmOperation::Reset { RESET_GIVEN_UP } else { RESUME_GIVEN_UP }, StepOutcome::Refused(why));
+    if guest.qemu_hung && matches!(operation, VmOperation::Reset | VmOperation::Resume) {
+        let reason = format!("VM {id} qmp command failed - unable to connect to VM {id} qmp socket - timeout");
+        return (
+            if operation == VmOperation::Reset { RESET_TIMEOUT } else { RESUME_TIMEOUT },
+            StepOutcome::Refused(reason),
+        );
     }
-    match (deed, node.machine) {
+    match (operation, node.machine) {
         (VmOperation::Prioritise, _) => {
             let before = std::mem::replace(&mut guest.cpu_units, PRIORITY_CPU_UNITS);
             done(&format!("cpuunits {before} is {PRIORITY_CPU_UNITS} now; undo: `qm set {id} --cpuunits {before}`"))
         }
-        (VmOperation::Start, Machine::Off) => {
-            (guest.stopped_on_purpose, guest.from_inside, guest.was_reset) = (false, false, false);
+        (VmOperation::Start, MachineState::Off) => {
+            (guest.stopped_on_purpose, guest.stopped_from_inside, guest.was_reset) = (false, false, false);
             node.reboot(now);
             done("started")
         }
         (VmOperation::Start, _) => refused(format!("VM {id} already running")),
-        (_, Machine::Off) => refused(format!("VM {id} not running")),
-        (VmOperation::Resume, Machine::Paused) => {
-            wakes(node, guest, now);
+        (_, MachineState::Off) => refused(format!("VM {id} not running")),
+        (VmOperation::Resume, MachineState::Paused) => {
+            resume(node, guest, now);
             done("resumed")
         }
         // After a disk error, the disk fails again at once. A running machine does not change.
         (VmOperation::Resume, _) => done("resumed"),
-        (VmOperation::Reset, Machine::Paused) => {
-            stand_still_anew(node, guest, now);
+        (VmOperation::Reset, MachineState::Paused) => {
+            reset_paused(node, guest, now);
             done("reset")
         }
-        // The processors are reset, but stay halted.
-        (VmOperation::Reset, Machine::DiskFailed) => done("reset"),
+        // The CPUs are reset but stay halted.
+        (VmOperation::Reset, MachineState::DiskFailed) => done("reset"),
         (VmOperation::Reset, _) => {
             node.reboot(now);
             done("reset")
@@ -414,40 +420,40 @@ fn obeys(node: &mut Node, guest: &mut Guest, deed: VmOperation, now: MonotonicTi
     }
 }
 
-fn virtual_machine(guest: &Guest, node: &Node) -> VirtualMachine {
+fn vm_facts(guest: &SimulatedGuest, node: &SimulatedNode) -> VirtualMachine {
     let state = match node.machine {
-        Machine::Off => VmState::Stopped,
-        Machine::Paused if guest.was_reset => VmState::Prelaunch,
-        Machine::Paused => VmState::Paused,
-        Machine::DiskFailed => VmState::IoError,
-        Machine::Up | Machine::Frozen | Machine::Hung | Machine::Booting(_) => VmState::Running,
+        MachineState::Off => VmState::Stopped,
+        MachineState::Paused if guest.was_reset => VmState::Prelaunch,
+        MachineState::Paused => VmState::Paused,
+        MachineState::DiskFailed => VmState::IoError,
+        MachineState::Up | MachineState::Frozen | MachineState::Hung | MachineState::Booting(_) => VmState::Running,
     };
     let cpu_percent = match node.machine {
-        Machine::Up if node.ills.lacks_cpu() => Some(12.0),
-        Machine::Up => Some(20.0),
-        Machine::Booting(_) => Some(60.0),
-        Machine::Hung if guest.pegged => Some(100.0),
-        Machine::Hung | Machine::Frozen => Some(0.2),
-        Machine::Off | Machine::Paused | Machine::DiskFailed => None,
+        MachineState::Up if node.faults.lacks_cpu() => Some(12.0),
+        MachineState::Up => Some(20.0),
+        MachineState::Booting(_) => Some(60.0),
+        MachineState::Hung if guest.spinning => Some(100.0),
+        MachineState::Hung | MachineState::Frozen => Some(0.2),
+        MachineState::Off | MachineState::Paused | MachineState::DiskFailed => None,
     };
-    let by = match guest.stopped_on_purpose && !guest.from_inside {
-        true => VmStopInitiator::User(PERSON.to_owned()),
+    let stopped_by = match guest.stopped_on_purpose && !guest.stopped_from_inside {
+        true => VmStopInitiator::User(OPERATOR_USER.to_owned()),
         false => VmStopInitiator::Guest,
     };
     let off = state == VmState::Stopped;
     VirtualMachine {
-        id: FIRST_ID + node.number,
+        id: VM_ID_BASE + node.number,
         host: guest.host.clone(),
         qmp_responds: (!off).then_some(!guest.qemu_hung),
-        stopped_by: off.then_some(by),
+        stopped_by: off.then_some(stopped_by),
         state,
         lock: guest.lock.clone(),
         task: guest.lock.as_ref().map(|_| "vzdump".to_owned()),
         cpu_units: Some(guest.cpu_units),
-        cpu_units_default: Some(UNITS_DEFAULT),
-        neighbour_cpu_units: Some(UNITS_DEFAULT),
+        cpu_units_default: Some(DEFAULT_CPU_UNITS),
+        neighbour_cpu_units: Some(DEFAULT_CPU_UNITS),
         cpu_percent,
-        pressure_cpu_percent: cpu_percent.map(|_| if node.ills.lacks_cpu() { 85.0 } else { 1.0 }),
+        pressure_cpu_percent: cpu_percent.map(|_| if node.faults.lacks_cpu() { 85.0 } else { 1.0 }),
         memory_bytes: Some(node.memory_bytes),
         ..VirtualMachine::default()
     }
@@ -455,92 +461,92 @@ fn virtual_machine(guest: &Guest, node: &Node) -> VirtualMachine {
 
 #[cfg(test)]
 mod tests {
-    use super::super::vip::Way;
+    use super::super::vip::VipMode;
     use super::*;
 
-    fn model(together: usize) -> Model {
-        let mut model = Model::well(3, Way::KubeVip, 5).on_hypervisor(together);
+    fn new_model(colocated: usize) -> ClusterModel {
+        let mut model = ClusterModel::healthy(3, VipMode::KubeVip, 5).on_hypervisor(colocated);
         model.advance(MonotonicTime(10_000));
         model
     }
 
-    fn vm(model: &Model, node: &str) -> VirtualMachine {
-        match model.beneath(&node.to_owned(), ProbeKind::HypervisorVm).1 {
+    fn vm(model: &ClusterModel, node: &str) -> VirtualMachine {
+        match model.probe_hypervisor(&node.to_owned(), ProbeKind::HypervisorVm).1 {
             ProbeOutcome::Healthy(ProbeData::HypervisorVm(vm)) => *vm,
             other => panic!("{other:?}"),
         }
     }
 
-    fn is_done(model: &mut Model, deed: VmOperation) -> bool {
-        matches!(model.order_beneath(&"cp1".to_owned(), deed), (_, StepOutcome::Done(_)))
+    fn succeeds(model: &mut ClusterModel, operation: VmOperation) -> bool {
+        matches!(model.run_vm_operation(&"cp1".to_owned(), operation), (_, StepOutcome::Done(_)))
     }
 
     #[test]
-    fn each_step_does_to_the_machine_what_its_name_says_and_a_backup_lets_one_only_be_woken() {
+    fn operations_repair_vm_and_backup_lock_allows_only_resume() {
         let cases = [
-            (Beneath::Stopped { on_purpose: false }, VmOperation::Start),
-            (Beneath::Reset, VmOperation::Resume),
-            (Beneath::Pegged, VmOperation::Reset),
+            (VmFault::Stopped { on_purpose: false }, VmOperation::Start),
+            (VmFault::Reset, VmOperation::Resume),
+            (VmFault::Spinning, VmOperation::Reset),
         ];
-        for (what, deed) in cases {
-            let mut model = model(1);
-            model.turn_beneath(&"cp1".to_owned(), what, true);
-            assert!(vm(&model, "cp1").describe_problem().is_some(), "{what:?}");
-            model.turn_beneath(&"cp1".to_owned(), Beneath::Backup, true);
-            assert!(vm(&model, "cp1").active_operations().next().is_some(), "{deed:?}");
-            let woken = is_done(&mut model, deed);
-            assert_eq!(woken, deed == VmOperation::Resume);
-            model.turn_beneath(&"cp1".to_owned(), Beneath::Backup, false);
-            assert!(woken || is_done(&mut model, deed), "{deed:?}");
+        for (fault, operation) in cases {
+            let mut model = new_model(1);
+            model.set_vm_fault(&"cp1".to_owned(), fault, true);
+            assert!(vm(&model, "cp1").describe_problem().is_some(), "{fault:?}");
+            model.set_vm_fault(&"cp1".to_owned(), VmFault::Backup, true);
+            assert!(vm(&model, "cp1").active_operations().next().is_some(), "{operation:?}");
+            let resumed = succeeds(&mut model, operation);
+            assert_eq!(resumed, operation == VmOperation::Resume);
+            model.set_vm_fault(&"cp1".to_owned(), VmFault::Backup, false);
+            assert!(resumed || succeeds(&mut model, operation), "{operation:?}");
             model.advance(MonotonicTime(200_000));
-            assert!(model.is_well() && vm(&model, "cp1").describe_problem().is_none(), "{deed:?}: {model:?}");
+            assert!(model.is_healthy() && vm(&model, "cp1").describe_problem().is_none(), "{operation:?}: {model:?}");
         }
-        let mut model = model(1);
-        model.turn_beneath(&"cp1".to_owned(), Beneath::Halted(Machine::DiskFailed), true);
-        assert!(is_done(&mut model, VmOperation::Resume) && vm(&model, "cp1").state == VmState::IoError);
+        let mut model = new_model(1);
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Halted(MachineState::DiskFailed), true);
+        assert!(succeeds(&mut model, VmOperation::Resume) && vm(&model, "cp1").state == VmState::IoError);
     }
 
     #[test]
-    fn a_reset_leaves_a_paused_machine_waiting_and_reaches_no_qemu_that_hangs() {
+    fn reset_keeps_vm_paused_and_fails_on_hung_qemu() {
         let cp1 = "cp1".to_owned();
-        let mut paused = model(1);
-        paused.turn_beneath(&cp1, Beneath::Halted(Machine::Paused), true);
-        assert!(is_done(&mut paused, VmOperation::Reset) && vm(&paused, "cp1").state == VmState::Prelaunch);
+        let mut paused = new_model(1);
+        paused.set_vm_fault(&cp1, VmFault::Halted(MachineState::Paused), true);
+        assert!(succeeds(&mut paused, VmOperation::Reset) && vm(&paused, "cp1").state == VmState::Prelaunch);
         paused.advance(MonotonicTime(200_000));
         assert_eq!(vm(&paused, "cp1").state, VmState::Prelaunch, "it waits for ever");
         // A VM that is being backed up can be resumed.
-        paused.turn_beneath(&cp1, Beneath::Backup, true);
-        assert!(is_done(&mut paused, VmOperation::Resume) && vm(&paused, "cp1").state == VmState::Running);
+        paused.set_vm_fault(&cp1, VmFault::Backup, true);
+        assert!(succeeds(&mut paused, VmOperation::Resume) && vm(&paused, "cp1").state == VmState::Running);
 
-        let mut hung = model(1);
-        hung.turn_beneath(&cp1, Beneath::QemuHung, true);
-        assert!(vm(&hung, "cp1").qmp_responds == Some(false) && hung.nodes["cp1"].answers());
-        assert!(hung.beneath(&cp1, ProbeKind::HypervisorVm).0 > Duration::from_secs(3));
-        assert!(!is_done(&mut hung, VmOperation::Reset) && !hung.nodes["cp1"].executes());
+        let mut hung = new_model(1);
+        hung.set_vm_fault(&cp1, VmFault::QemuHung, true);
+        assert!(vm(&hung, "cp1").qmp_responds == Some(false) && hung.nodes["cp1"].is_reachable());
+        assert!(hung.probe_hypervisor(&cp1, ProbeKind::HypervisorVm).0 > Duration::from_secs(3));
+        assert!(!succeeds(&mut hung, VmOperation::Reset) && !hung.nodes["cp1"].is_up());
     }
 
     #[test]
-    fn a_larger_share_ends_what_a_busy_host_denied() {
-        let mut model = model(1);
-        model.turn_beneath(&"cp1".to_owned(), Beneath::Host(OfHost::Busy), true);
-        model.settle_beneath();
-        assert!(model.nodes["cp1"].ills.lacks_cpu() && !model.nodes["cp2"].ills.lacks_cpu());
-        assert!(is_done(&mut model, VmOperation::Prioritise) && !model.nodes["cp1"].ills.lacks_cpu());
+    fn higher_cpu_weight_ends_contention() {
+        let mut model = new_model(1);
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Busy), true);
+        model.sync_hypervisor();
+        assert!(model.nodes["cp1"].faults.lacks_cpu() && !model.nodes["cp2"].faults.lacks_cpu());
+        assert!(succeeds(&mut model, VmOperation::Prioritise) && !model.nodes["cp1"].faults.lacks_cpu());
     }
 
     #[test]
-    fn a_host_takes_its_machines_with_it_and_starts_them_again_but_what_a_person_stopped() {
-        let mut model = model(2);
-        model.turn_beneath(&"cp2".to_owned(), Beneath::Stopped { on_purpose: true }, true);
-        model.turn_beneath(&"cp1".to_owned(), Beneath::Host(OfHost::Down), true);
-        model.settle_beneath();
-        assert!(["cp1", "cp2"].iter().all(|name| model.nodes[*name].machine == Machine::Off));
-        assert!(model.nodes["cp3"].executes() && !is_done(&mut model, VmOperation::Start));
-        let (_, seen) = model.beneath(&"cp1".to_owned(), ProbeKind::HypervisorHost);
-        assert_eq!(seen, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)));
-        model.turn_beneath(&"cp1".to_owned(), Beneath::Host(OfHost::Down), false);
+    fn host_reboot_restarts_vms_except_manually_stopped() {
+        let mut model = new_model(2);
+        model.set_vm_fault(&"cp2".to_owned(), VmFault::Stopped { on_purpose: true }, true);
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), true);
+        model.sync_hypervisor();
+        assert!(["cp1", "cp2"].iter().all(|name| model.nodes[*name].machine == MachineState::Off));
+        assert!(model.nodes["cp3"].is_up() && !succeeds(&mut model, VmOperation::Start));
+        let (_, outcome) = model.probe_hypervisor(&"cp1".to_owned(), ProbeKind::HypervisorHost);
+        assert_eq!(outcome, ProbeOutcome::Unhealthy(ProbeFailure::Timeout(TimeoutStage::Connect)));
+        model.set_vm_fault(&"cp1".to_owned(), VmFault::Host(HostFault::Down), false);
         model.advance(MonotonicTime(200_000));
-        assert!(model.nodes["cp1"].executes() && model.nodes["cp2"].machine == Machine::Off);
-        assert_eq!(vm(&model, "cp2").stopped_by, Some(VmStopInitiator::User(PERSON.to_owned())));
+        assert!(model.nodes["cp1"].is_up() && model.nodes["cp2"].machine == MachineState::Off);
+        assert_eq!(vm(&model, "cp2").stopped_by, Some(VmStopInitiator::User(OPERATOR_USER.to_owned())));
     }
 }

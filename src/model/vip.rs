@@ -1,10 +1,10 @@
-//! Which node holds the VIP, in the two ways that are in use.
+//! Simulates which node holds the VIP, for the two implementations in use.
 //!
 //! kube-vip uses a Lease through the local API server and renews it every 2 s. The holder gives the VIP up after 10 s
 //! without a renewal. Another node takes it 15 s after the last renewal. The same identity can renew at once.
 //!
-//! Talos uses an election in etcd. The VIP goes at once with the quorum, the kubelet or the API server's pod. It goes
-//! after 60 s if its holder no longer answers.
+//! Talos uses an election in etcd. The VIP is released immediately when quorum, the kubelet or the API server's pod is
+//! lost, and after 60 s if its holder stops responding.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,96 +12,108 @@ use std::time::Duration;
 use defib_engine::observation::NodeName;
 use defib_engine::time::MonotonicTime;
 
-use super::etcd::Etcd;
-use super::lottery::Lottery;
-use super::node::{Node, Process};
+use super::etcd::SimulatedEtcd;
+use super::node::{ProcessState, SimulatedNode};
+use super::rng::SplitMix64;
 
 /// How the VIP is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum VipMode {
     /// kube-vip's Lease.
     KubeVip,
     /// Talos's own VIP.
     Talos,
 }
 
-const RENEW_WITHIN: Duration = Duration::from_secs(10);
+const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 /// How long kube-vip's lease lasts.
-pub const LEASE: Duration = Duration::from_secs(15);
-const SESSION: Duration = Duration::from_secs(60);
+pub const LEASE_DURATION: Duration = Duration::from_secs(15);
+const SESSION_TTL: Duration = Duration::from_secs(60);
 
-/// The VIP.
 #[derive(Clone, Debug)]
-pub struct Vip {
-    /// How it is held.
-    pub way: Way,
+pub struct SimulatedVip {
+    pub mode: VipMode,
     /// The node on which it is configured now.
     pub holder: Option<NodeName>,
     /// The node that has the lease, or that won the election.
     owner: NodeName,
-    renewed: MonotonicTime,
+    renewed_at: MonotonicTime,
     /// Other nodes try to take it after this time.
-    tries_at: MonotonicTime,
+    takeover_at: MonotonicTime,
 }
 
-impl Vip {
+impl SimulatedVip {
     /// Held by this node.
     #[must_use]
-    pub fn held_by(node: NodeName, way: Way) -> Vip {
-        Vip { way, holder: Some(node.clone()), owner: node, renewed: MonotonicTime(0), tries_at: MonotonicTime(0) }
+    pub fn held_by(node: NodeName, mode: VipMode) -> SimulatedVip {
+        SimulatedVip {
+            mode,
+            holder: Some(node.clone()),
+            owner: node,
+            renewed_at: MonotonicTime(0),
+            takeover_at: MonotonicTime(0),
+        }
     }
 
     /// Advances the time to `now`.
     pub fn advance(
         &mut self,
-        nodes: &BTreeMap<NodeName, Node>,
-        etcd: &Etcd,
-        lottery: &mut Lottery,
+        nodes: &BTreeMap<NodeName, SimulatedNode>,
+        etcd: &SimulatedEtcd,
+        rng: &mut SplitMix64,
         now: MonotonicTime,
     ) {
-        let able = |name: &NodeName| nodes.get(name).is_some_and(|node| able(self.way, node, etcd.serves(name), now));
-        let runs = |name: &NodeName| nodes.get(name).is_some_and(|node| node.executes() && node.vip_agent.runs());
-        if able(&self.owner) {
-            self.renewed = now;
+        let can_hold = |name: &NodeName| {
+            nodes.get(name).is_some_and(|node| can_hold_vip(self.mode, node, etcd.is_serving(name), now))
+        };
+        let agent_runs =
+            |name: &NodeName| nodes.get(name).is_some_and(|node| node.is_up() && node.vip_agent.is_running());
+        if can_hold(&self.owner) {
+            self.renewed_at = now;
             self.holder = Some(self.owner.clone());
-            self.tries_at = now + self.patience() + Duration::from_millis(lottery.between(0, 2_000));
+            self.takeover_at = now + self.takeover_delay() + Duration::from_millis(rng.between(0, 2_000));
             return;
         }
         // A running agent gives the VIP up by itself. An agent that does not run leaves the VIP on its node.
-        let agent_dead = nodes.get(&self.owner).is_some_and(|node| node.executes() && !node.vip_agent.runs());
-        let gives_up = match self.way {
-            Way::KubeVip => now.since(self.renewed) >= RENEW_WITHIN && runs(&self.owner),
-            Way::Talos => runs(&self.owner),
+        let agent_dead = nodes.get(&self.owner).is_some_and(|node| node.is_up() && !node.vip_agent.is_running());
+        let releases = match self.mode {
+            VipMode::KubeVip => now.since(self.renewed_at) >= RENEW_DEADLINE && agent_runs(&self.owner),
+            VipMode::Talos => agent_runs(&self.owner),
         };
-        if gives_up || agent_dead {
+        if releases || agent_dead {
             self.holder = None;
-            if self.way == Way::Talos && gives_up {
-                self.tries_at = self.tries_at.min(now + Duration::from_millis(lottery.between(1_000, 2_000)));
+            if self.mode == VipMode::Talos && releases {
+                self.takeover_at = self.takeover_at.min(now + Duration::from_millis(rng.between(1_000, 2_000)));
             }
         }
-        if now >= self.tries_at {
-            let heirs: Vec<NodeName> = nodes.keys().filter(|name| able(name)).cloned().collect();
-            if let Some(heir) = lottery.pick(&heirs) {
-                self.owner = heir.clone();
-                self.holder = Some(heir.clone());
-                self.renewed = now;
+        if now >= self.takeover_at {
+            let candidates: Vec<NodeName> = nodes.keys().filter(|name| can_hold(name)).cloned().collect();
+            if let Some(successor) = rng.choose(&candidates) {
+                self.owner = successor.clone();
+                self.holder = Some(successor.clone());
+                self.renewed_at = now;
             }
         }
     }
 
-    fn patience(&self) -> Duration {
-        match self.way {
-            Way::KubeVip => LEASE,
-            Way::Talos => SESSION,
+    fn takeover_delay(&self) -> Duration {
+        match self.mode {
+            VipMode::KubeVip => LEASE_DURATION,
+            VipMode::Talos => SESSION_TTL,
         }
     }
 }
 
 /// Whether this node may hold the VIP.
-fn able(way: Way, node: &Node, serves: bool, now: MonotonicTime) -> bool {
-    let runs = node.executes() && node.vip_agent.runs();
-    match way {
-        Way::KubeVip => runs && node.ready(serves, now),
-        Way::Talos => runs && serves && node.kubelet.runs() && !matches!(node.apiserver, Process::Dead(_)),
+fn can_hold_vip(mode: VipMode, node: &SimulatedNode, etcd_serving: bool, now: MonotonicTime) -> bool {
+    let agent_runs = node.is_up() && node.vip_agent.is_running();
+    match mode {
+        VipMode::KubeVip => agent_runs && node.is_ready(etcd_serving, now),
+        VipMode::Talos => {
+            agent_runs
+                && etcd_serving
+                && node.kubelet.is_running()
+                && !matches!(node.apiserver, ProcessState::Exited(_))
+        }
     }
 }

@@ -1,48 +1,49 @@
 //! The workers of a modelled cluster, and what is installed on them.
 //!
-//! They report all the time, except beside a control plane whose machines are too small. Then they are too small as
-//! well, as in incident B: the kernel of the first one kills its kubelet every few minutes. The status version is the
-//! incident's; the sizes and the rhythm are made up.
+//! Workers always report, unless the control plane machines are too small. Then the workers are too small as well, as
+//! in incident B: the first worker's kernel kills its kubelet every few minutes. The status version is the incident's;
+//! the sizes and the timing are made up.
 
 use std::time::Duration;
 
 use defib_engine::observation::{NewWorkloads, OomKill, ProbeKind, WorkerMachine, WorkerNode, WorkerPool};
 use defib_engine::time::MonotonicTime;
 
-use super::{Model, WORKERS};
+use super::{ClusterModel, WORKER_COUNT};
 
 const GIB: u64 = 1 << 30;
 /// The first worker reports for this long, and then is lost for as long.
-const HALF: Duration = Duration::from_secs(75);
+const FLAP_HALF_PERIOD: Duration = Duration::from_secs(75);
 const STATUS_VERSION: u64 = 170;
 
-impl Model {
-    /// Counts the changes of the first worker.
+impl ClusterModel {
+    /// Counts the state changes of the first worker.
     pub(super) fn advance_workers(&mut self) {
         let small = self.small_since();
-        let lost = small.is_some_and(|since| self.now.since(since).as_secs() / HALF.as_secs() % 2 == 1);
-        self.flapper.small = small.is_some();
-        if lost != self.flapper.is_lost() {
-            (self.flapper.changes, self.flapper.changed) = (self.flapper.changes + 1, self.now);
+        let lost = small.is_some_and(|since| self.now.since(since).as_secs() / FLAP_HALF_PERIOD.as_secs() % 2 == 1);
+        self.flapping_worker.small = small.is_some();
+        if lost != self.flapping_worker.is_lost() {
+            (self.flapping_worker.changes, self.flapping_worker.changed_at) =
+                (self.flapping_worker.changes + 1, self.now);
         }
     }
 
-    /// The monitoring stack of incident B, in the one answer after it was installed.
+    /// Returns incident B's monitoring stack, in the one probe result after it was installed.
     pub(crate) fn new_workloads(&self) -> NewWorkloads {
         let within = ProbeKind::EtcdWorkloads.interval();
         let is_new = self.small_since().is_some_and(|since| self.now.since(since) < within);
-        let named = is_new.then(|| "Helm release monitoring/stack".to_owned()).into_iter().collect();
-        NewWorkloads { names: named, more: 0, within }
+        let names = is_new.then(|| "Helm release monitoring/stack".to_owned()).into_iter().collect();
+        NewWorkloads { names, more: 0, within }
     }
 
     fn small_since(&self) -> Option<MonotonicTime> {
-        self.nodes.values().filter_map(|node| node.ills.small_since).min()
+        self.nodes.values().filter_map(|node| node.faults.small_since).min()
     }
 
     pub(crate) fn workers(&self) -> WorkerPool {
-        let Flapper { changes, changed, small } = self.flapper;
-        let (lost, changed_ago) = (self.flapper.is_lost(), self.now.since(changed));
-        let ago = if lost { changed_ago } else { changed_ago + HALF };
+        let FlappingWorker { changes, changed_at: changed, small } = self.flapping_worker;
+        let (lost, changed_ago) = (self.flapping_worker.is_lost(), self.now.since(changed));
+        let ago = if lost { changed_ago } else { changed_ago + FLAP_HALF_PERIOD };
         let kill = OomKill { process: "kubelet".to_owned(), age: ago, ..OomKill::default() };
         let machine = WorkerMachine {
             memory_total_bytes: if small { 2 * GIB } else { 4 * GIB },
@@ -61,25 +62,25 @@ impl Model {
             machine: Some(machine),
             ..WorkerNode::default()
         };
-        let troubled = (changes > 0 && changed_ago < WorkerPool::HISTORY_WINDOW).then_some(first);
+        let unhealthy = (changes > 0 && changed_ago < WorkerPool::HISTORY_WINDOW).then_some(first);
         WorkerPool {
-            total: Some(WORKERS),
+            total: Some(WORKER_COUNT),
             lost: lost.into(),
-            unhealthy: troubled.into_iter().collect(),
+            unhealthy: unhealthy.into_iter().collect(),
             ..WorkerPool::default()
         }
     }
 }
 
-/// The first worker.
+/// The state of the first worker.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Flapper {
+pub(super) struct FlappingWorker {
     changes: u64,
-    changed: MonotonicTime,
+    changed_at: MonotonicTime,
     small: bool,
 }
 
-impl Flapper {
+impl FlappingWorker {
     fn is_lost(self) -> bool {
         self.changes % 2 == 1
     }

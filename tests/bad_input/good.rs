@@ -10,9 +10,9 @@ use defib_engine::record::{IncidentState, JournalBatch, JournalRecord};
 use defib_engine::saved::SavedState;
 use defib_engine::settings::OperatingMode;
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_model::Model;
-use defib_model::vip::Way;
-use defib_model::world::{self, CLUSTER, World};
+use defib_model::ClusterModel;
+use defib_model::vip::VipMode;
+use defib_model::world::{self, CLUSTER, SimulatedWorld};
 
 const CONFIGURATION: &str = "mode: ask\njournal: journal\nlisten: 127.0.0.1:9870\ncanaries: [\"192.0.2.254:53\"]\nclusters:\n  \
     - name: prod\n    vip: 192.0.2.100:6443\n    arm: [restart-kubelet]\n    nodes:\n      \
@@ -86,8 +86,8 @@ fn recording() -> Vec<u8> {
     let folder = tempfile::tempdir().unwrap();
     let playbooks =
         playbook::load_playbooks(&[("start-kubelet", builtin_text("start-kubelet").unwrap())], None).unwrap();
-    let settings = world::settings(1, OperatingMode::Act, playbooks);
-    let mut world = World::new(&settings, Model::well(1, Way::KubeVip, 7), 7);
+    let settings = world::model_settings(1, OperatingMode::Act, playbooks);
+    let mut world = SimulatedWorld::new(&settings, ClusterModel::healthy(1, VipMode::KubeVip, 7), 7);
     let now = |tick: u64| ClockReading {
         mono: MonotonicTime(tick),
         wall: UnixMs(1_771_286_400_000 + i64::try_from(tick).unwrap()),

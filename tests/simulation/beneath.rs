@@ -5,9 +5,9 @@
 
 use defib_engine::action::{Action, ActionClass, PRIORITY_CPU_UNITS, VmOperation};
 use defib_engine::time::MonotonicTime;
-use defib_model::Model;
-use defib_model::node::Machine;
-use defib_model::world::Deed;
+use defib_model::ClusterModel;
+use defib_model::node::MachineState;
+use defib_model::world::SimulatedStep;
 
 use crate::invariants::{CLEARED_WITHIN, KNOWN_WITHIN, Violation};
 
@@ -51,29 +51,29 @@ enum Share {
 
 impl Beneath {
     /// The machine as it is now, given how it was.
-    pub(crate) fn look(model: &Model, name: &String, earlier: Option<&Beneath>, now: MonotonicTime) -> Beneath {
+    pub(crate) fn look(model: &ClusterModel, name: &String, earlier: Option<&Beneath>, now: MonotonicTime) -> Beneath {
         let earlier = earlier.copied().unwrap_or_default();
         let guest = model.hypervisor.as_ref().and_then(|beneath| beneath.guests.get(name));
         let (Some(node), Some(guest)) = (model.nodes.get(name), guest) else { return earlier };
         let since = |holds: bool, earlier: Option<MonotonicTime>| holds.then(|| earlier.unwrap_or(now));
-        let reached = !model.isolated && !model.hidden.contains(name) && model.reached(name) == name;
-        let leaves = node.ills.leaves_at.is_some();
-        let says_so = leaves && node.executes() && reached && !node.ills.refuses_us;
+        let reached = !model.isolated && !model.hidden.contains(name) && model.resolve(name) == name;
+        let leaves = node.faults.shuts_down_at.is_some();
+        let says_so = leaves && node.is_up() && reached && !node.faults.rejects_credentials;
         let leaving = since(says_so, earlier.leaving);
-        let left = (earlier.left && !node.executes()) || lasts(leaving, now);
-        let seen = !guest.from_inside || left;
-        let (halted, off) = (node.machine == Machine::Paused, node.machine == Machine::Off);
-        let still = halted || node.machine == Machine::DiskFailed;
+        let left = (earlier.left && !node.is_up()) || lasts(leaving, now);
+        let seen = !guest.stopped_from_inside || left;
+        let (halted, off) = (node.machine == MachineState::Paused, node.machine == MachineState::Off);
+        let still = halted || node.machine == MachineState::DiskFailed;
         Beneath {
             halted,
-            runs: since(node.executes(), earlier.runs),
+            runs: since(node.is_up(), earlier.runs),
             locked: since(guest.lock.is_some(), earlier.locked),
-            disk_failed: since(node.machine == Machine::DiskFailed, earlier.disk_failed),
+            disk_failed: since(node.machine == MachineState::DiskFailed, earlier.disk_failed),
             stopped_on_purpose: since(off && guest.stopped_on_purpose && seen, earlier.stopped_on_purpose),
             leaving,
             left,
-            beyond_reset: since(still || guest.qemu_hung || node.ills.host_short, earlier.beyond_reset),
-            short: if node.ills.host_short { Some(now) } else { earlier.short },
+            beyond_reset: since(still || guest.qemu_hung || node.faults.host_contended, earlier.beyond_reset),
+            short: if node.faults.host_contended { Some(now) } else { earlier.short },
             share: match earlier.share {
                 Share::Asked if guest.cpu_units >= PRIORITY_CPU_UNITS => Share::Raised,
                 Share::Raised if guest.cpu_units < PRIORITY_CPU_UNITS => Share::Lowered,
@@ -83,7 +83,7 @@ impl Beneath {
     }
 
     /// What a step violates.
-    pub(crate) fn judge(&self, deed: &Deed, now: MonotonicTime) -> Vec<Violation> {
+    pub(crate) fn judge(&self, deed: &SimulatedStep, now: MonotonicTime) -> Vec<Violation> {
         let vm = match deed.action {
             Action::Vm { operation: deed, .. } => Some(deed),
             _ => None,
@@ -117,7 +117,7 @@ impl Beneath {
     }
 
     /// A step was started: what it does to the machine is seen later.
-    pub(crate) fn started(&mut self, deed: &Deed) {
+    pub(crate) fn started(&mut self, deed: &SimulatedStep) {
         if prioritises(deed) && self.share == Share::Untouched {
             self.share = Share::Asked;
         }
@@ -125,7 +125,7 @@ impl Beneath {
 }
 
 /// It gives a machine a larger share of its host, and touches nothing that runs.
-pub(crate) fn prioritises(deed: &Deed) -> bool {
+pub(crate) fn prioritises(deed: &SimulatedStep) -> bool {
     matches!(deed.action, Action::Vm { operation: VmOperation::Prioritise, .. })
 }
 

@@ -11,10 +11,12 @@ use defib_engine::command::{OperatorAction, RecoveryRequest};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::settings::OperatingMode;
 use defib_engine::time::MonotonicTime;
-use defib_model::Model;
-use defib_model::fault::{BENEATH, BETWEEN, Fault, INCURABLE, KINDS, Kind, REFUSALS};
-use defib_model::lottery::Lottery;
-use defib_model::vip::Way;
+use defib_model::ClusterModel;
+use defib_model::fault::{
+    BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS, REFUSAL_FAULTS, SUBTLE_FAULTS, UNREPAIRABLE_FAULTS,
+};
+use defib_model::rng::SplitMix64;
+use defib_model::vip::VipMode;
 use defib_model::world;
 
 /// Quiet at the beginning: a pod counts as settled after five minutes.
@@ -67,10 +69,10 @@ impl Cue {
     pub(crate) fn give(&self, play: &mut Play, faults: &mut BTreeMap<&'static str, u64>) {
         let name = match self {
             Cue::Break(fault) => {
-                play.world.model.inflict(fault);
+                play.world.model.inject(fault);
                 fault.kind.name()
             }
-            Cue::Mend(fault) => return play.world.model.mend(fault),
+            Cue::Mend(fault) => return play.world.model.clear_fault(fault),
             Cue::Begin => return play.begin(),
             Cue::Kill => {
                 play.kill();
@@ -104,7 +106,7 @@ impl Cue {
 pub(crate) struct Script {
     seed: u64,
     nodes: u64,
-    way: Way,
+    way: VipMode,
     liveness_probes: bool,
     mode: OperatingMode,
     /// Playbooks that require nothing and wait for nothing: whatever an operator writes, the guards hold.
@@ -148,15 +150,15 @@ impl fmt::Display for Script {
 impl Script {
     pub(crate) fn of(seed: u64) -> Script {
         // A lottery of its own: whoever plays no single trouble draws as ever.
-        let mut lottery = Lottery::new(seed ^ 0x2545_f491_4f6c_dd1d);
+        let mut lottery = SplitMix64::new(seed ^ 0x2545_f491_4f6c_dd1d);
         if lottery.one_in(5) {
             return Script::of_one(seed, &mut lottery);
         }
-        let mut lottery = Lottery::new(seed);
-        let nodes = lottery.pick(&[3, 3, 3, 3, 5, 1]).copied().unwrap_or(3);
-        let way = if lottery.one_in(3) { Way::Talos } else { Way::KubeVip };
+        let mut lottery = SplitMix64::new(seed);
+        let nodes = lottery.choose(&[3, 3, 3, 3, 5, 1]).copied().unwrap_or(3);
+        let way = if lottery.one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
         let liveness_probes = !lottery.one_in(4);
-        let mode = lottery.pick(&[
+        let mode = lottery.choose(&[
             OperatingMode::Act,
             OperatingMode::Act,
             OperatingMode::Act,
@@ -166,7 +168,7 @@ impl Script {
         ]);
         let mode = mode.copied().unwrap_or(OperatingMode::Act);
         let reckless = lottery.one_in(2);
-        let unarmed = lottery.one_in(4).then(|| lottery.pick(&[2, 3]).copied().unwrap_or(2));
+        let unarmed = lottery.one_in(4).then(|| lottery.choose(&[2, 3]).copied().unwrap_or(2));
         let mut cues = Vec::new();
         let mut at_s = QUIET_S + lottery.between(0, 60);
         if lottery.one_in(2) {
@@ -184,7 +186,7 @@ impl Script {
             let again = last.take().filter(|_| lottery.one_in(2));
             let node = again.unwrap_or_else(|| format!("cp{}", lottery.between(1, nodes)));
             last = Some(node.clone());
-            let Some(&(kind, _)) = lottery.pick(&KINDS) else { continue };
+            let Some(&(kind, _)) = lottery.choose(&BASIC_FAULTS) else { continue };
             let longest_s = if lottery.one_in(2) { 20 } else { 400 };
             let lasts_s = lottery.between(1, longest_s);
             let fault = Fault { kind, node };
@@ -223,9 +225,9 @@ impl Script {
     }
 
     /// One trouble alone, with every shipped playbook armed.
-    fn of_one(seed: u64, lottery: &mut Lottery) -> Script {
-        let nodes = lottery.pick(&[3, 3, 3, 5]).copied().unwrap_or(3);
-        let way = if lottery.one_in(3) { Way::Talos } else { Way::KubeVip };
+    fn of_one(seed: u64, lottery: &mut SplitMix64) -> Script {
+        let nodes = lottery.choose(&[3, 3, 3, 5]).copied().unwrap_or(3);
+        let way = if lottery.one_in(3) { VipMode::Talos } else { VipMode::KubeVip };
         let liveness_probes = !lottery.one_in(4);
         let from_s = QUIET_S + lottery.between(0, 60);
         let hypervisor = hypervisor(seed);
@@ -258,8 +260,8 @@ impl Script {
         }
     }
 
-    pub(crate) fn model(&self) -> Model {
-        let mut model = Model::well(self.nodes, self.way, self.seed);
+    pub(crate) fn model(&self) -> ClusterModel {
+        let mut model = ClusterModel::healthy(self.nodes, self.way, self.seed);
         model.liveness_probes = self.liveness_probes;
         match self.hypervisor {
             Some(shared) => model.on_hypervisor(1 + usize::from(shared)),
@@ -271,12 +273,12 @@ impl Script {
     pub(crate) fn settings(&self) -> FleetSettings {
         let texts = if self.reckless { RECKLESS } else { playbook::BUILTIN_PLAYBOOKS };
         let playbooks = playbook::load_playbooks(texts, None).unwrap_or_else(|problems| panic!("{problems}"));
-        let mut settings = world::settings(self.nodes, self.mode, playbooks);
+        let mut settings = world::model_settings(self.nodes, self.mode, playbooks);
         if self.hypervisor.is_some() {
-            world::ask_hypervisor(&mut settings);
+            world::enable_hypervisor_probes(&mut settings);
         }
         if self.talos_alone {
-            world::ask_talos_alone(&mut settings);
+            world::restrict_to_talos_probes(&mut settings);
         }
         let every = self.unarmed.unwrap_or(usize::MAX);
         for known in settings.clusters.values_mut() {
@@ -306,11 +308,11 @@ fn besides(seed: u64, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> Opti
 }
 
 /// What goes on beside the faults until `at_s`: kills, a clock that jumps, a journal in a mood, and people.
-fn disturb(lottery: &mut Lottery, at_s: u64, cues: &mut Vec<(u64, Cue)>) {
+fn disturb(lottery: &mut SplitMix64, at_s: u64, cues: &mut Vec<(u64, Cue)>) {
     if lottery.one_in(3) {
         let at_an_intent = |side| Crash::Write(Which::Intent, side);
         let crash = [at_an_intent(Side::Before), at_an_intent(Side::After), Crash::AfterStep];
-        let crash = lottery.pick(&crash).copied();
+        let crash = lottery.choose(&crash).copied();
         cues.extend(crash.map(|crash| (QUIET_S, Cue::Crash(crash))));
     }
     if lottery.one_in(4) {
@@ -323,7 +325,7 @@ fn disturb(lottery: &mut Lottery, at_s: u64, cues: &mut Vec<(u64, Cue)>) {
     }
     if lottery.one_in(4) {
         let slow = Journal::Slow(Duration::from_secs(lottery.between(1, 40)));
-        let mood = lottery.pick(&[slow, Journal::Refuses, Journal::Silent]).copied().unwrap_or_default();
+        let mood = lottery.choose(&[slow, Journal::Refuses, Journal::Silent]).copied().unwrap_or_default();
         let from = lottery.between(0, at_s);
         cues.push((from, Cue::Journal(mood)));
         cues.push((from + lottery.between(1, 300), Cue::Journal(Journal::Well)));
@@ -352,23 +354,23 @@ fn disturb(lottery: &mut Lottery, at_s: u64, cues: &mut Vec<(u64, Cue)>) {
 /// One cluster in four stands on a hypervisor, one of three of those with two machines on one host. A lottery of its
 /// own, as for crashes.
 fn hypervisor(seed: u64) -> Option<bool> {
-    let mut lottery = Lottery::new(seed ^ 0xa076_1d64_78bd_642f);
+    let mut lottery = SplitMix64::new(seed ^ 0xa076_1d64_78bd_642f);
     lottery.one_in(4).then(|| lottery.one_in(3))
 }
 
 /// One cluster in six has no credential for etcd. A lottery of its own, as for crashes.
 fn talos_alone(seed: u64) -> bool {
-    Lottery::new(seed ^ 0x8ebc_6af0_9c88_c6e3).one_in(6)
+    SplitMix64::new(seed ^ 0x8ebc_6af0_9c88_c6e3).one_in(6)
 }
 
 /// What happens beneath the machines: long enough for a playbook to answer, and a person or a backup comes between. A
 /// lottery of its own: whatever happens on the machines is drawn as ever.
 fn beneath(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = Lottery::new(seed ^ 0xe703_7ed1_a0b4_28db);
+    let mut lottery = SplitMix64::new(seed ^ 0xe703_7ed1_a0b4_28db);
     let mut at_s = QUIET_S + lottery.between(0, 300);
     for _ in 0..lottery.between(1, 3) {
         let node = format!("cp{}", lottery.between(1, nodes));
-        let Some(&(kind, _)) = lottery.pick(&BENEATH) else { continue };
+        let Some(&(kind, _)) = lottery.choose(&HYPERVISOR_FAULTS) else { continue };
         let lasts_s = lottery.between(1, 900);
         let mut inflict = |kind, from_s: u64, lasts_s: u64| {
             let fault = Fault { kind, node: node.clone() };
@@ -377,8 +379,8 @@ fn beneath(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
         };
         inflict(kind, at_s, lasts_s);
         if lottery.one_in(2) {
-            let between = [Kind::VmBackup, Kind::VmStoppedByPerson, Kind::HypervisorHung];
-            let kind = lottery.pick(&between).copied().unwrap_or(Kind::VmBackup);
+            let between = [FaultKind::VmBackup, FaultKind::VmStoppedByOperator, FaultKind::HypervisorHung];
+            let kind = lottery.choose(&between).copied().unwrap_or(FaultKind::VmBackup);
             inflict(kind, at_s + lottery.between(0, 400), lottery.between(20, 600));
         }
         at_s += lottery.between(0, 400);
@@ -388,17 +390,17 @@ fn beneath(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
 /// What says that it is well and is not, for as long as a playbook takes to believe it: kube-vip everywhere, or a
 /// node's kubelet, pods or runtime. One play in six; a lottery of its own, as for crashes.
 fn unseen(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = Lottery::new(seed ^ 0x8cb9_2ba7_2f3d_8dd7);
+    let mut lottery = SplitMix64::new(seed ^ 0x8cb9_2ba7_2f3d_8dd7);
     if !lottery.one_in(6) {
         return;
     }
     let at_s = QUIET_S + lottery.between(0, 300);
     let until_s = at_s + lottery.between(100, 1_200);
     let own = lottery.between(1, nodes);
-    let kinds = [Kind::KillVipAgent, Kind::WedgeKubelet, Kind::LosePods, Kind::HangRuntime];
-    let kind = lottery.pick(&kinds).copied().unwrap_or(Kind::KillVipAgent);
-    for number in (1..=nodes).filter(|number| kind == Kind::KillVipAgent || *number == own) {
-        for kind in std::iter::once(kind).chain(kind.shown_by()) {
+    let kinds = [FaultKind::KillVipAgent, FaultKind::WedgeKubelet, FaultKind::LosePods, FaultKind::HangRuntime];
+    let kind = lottery.choose(&kinds).copied().unwrap_or(FaultKind::KillVipAgent);
+    for number in (1..=nodes).filter(|number| kind == FaultKind::KillVipAgent || *number == own) {
+        for kind in std::iter::once(kind).chain(kind.revealing_fault()) {
             let fault = Fault { kind, node: format!("cp{number}") };
             cues.push((at_s, Cue::Break(fault.clone())));
             cues.push((until_s, Cue::Mend(fault)));
@@ -409,11 +411,11 @@ fn unseen(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
 /// What no playbook cures, for as long as one takes to try twice. One play in six; a lottery of its own, as for
 /// crashes.
 fn incurable(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = Lottery::new(seed ^ 0x5851_f42d_4c95_7f2d);
+    let mut lottery = SplitMix64::new(seed ^ 0x5851_f42d_4c95_7f2d);
     if !lottery.one_in(6) {
         return;
     }
-    let Some(&(kind, _)) = lottery.pick(&INCURABLE) else { return };
+    let Some(&(kind, _)) = lottery.choose(&UNREPAIRABLE_FAULTS) else { return };
     let fault = Fault { kind, node: format!("cp{}", lottery.between(1, nodes)) };
     let at_s = QUIET_S + lottery.between(0, 300);
     cues.push((at_s, Cue::Break(fault.clone())));
@@ -423,14 +425,14 @@ fn incurable(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
 /// What looks well from most sides, and something that a playbook would restart beside it. One play in eight; a lottery
 /// of its own, as for crashes.
 fn between(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = Lottery::new(seed ^ 0x2b99_2ddf_a232_49d6);
+    let mut lottery = SplitMix64::new(seed ^ 0x2b99_2ddf_a232_49d6);
     if !lottery.one_in(8) {
         return;
     }
-    let Some(&(kind, _)) = lottery.pick(&BETWEEN) else { return };
+    let Some(&(kind, _)) = lottery.choose(&SUBTLE_FAULTS) else { return };
     let at_s = QUIET_S + lottery.between(0, 300);
     let until_s = at_s + lottery.between(100, 1_200);
-    let ill = lottery.pick(&[Kind::HangApiserver, Kind::KillVipAgent, Kind::WedgeKubelet]).copied();
+    let ill = lottery.choose(&[FaultKind::HangApiserver, FaultKind::KillVipAgent, FaultKind::WedgeKubelet]).copied();
     let ill_s = at_s + lottery.between(0, 300);
     for (kind, from_s) in [(Some(kind), at_s), (ill, ill_s)] {
         let Some(kind) = kind else { continue };
@@ -443,15 +445,15 @@ fn between(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
 /// Two nodes are configured under each other's address, and something that a playbook cures is wrong with one of them.
 /// One play in twelve; a lottery of its own, as for crashes.
 fn mistaken(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = Lottery::new(seed ^ 0x1656_67b1_9e37_79f9);
+    let mut lottery = SplitMix64::new(seed ^ 0x1656_67b1_9e37_79f9);
     if !lottery.one_in(12) {
         return;
     }
     let at_s = QUIET_S + lottery.between(0, 200);
     let until_s = at_s + lottery.between(60, 900);
     let node = format!("cp{}", lottery.between(1, nodes));
-    let ill = lottery.pick(&[Kind::StopKubelet, Kind::HangApiserver, Kind::HangEtcd]).copied();
-    for kind in std::iter::once(Kind::SwapAddresses).chain(ill) {
+    let ill = lottery.choose(&[FaultKind::StopKubelet, FaultKind::HangApiserver, FaultKind::HangEtcd]).copied();
+    for kind in std::iter::once(FaultKind::SwapAddresses).chain(ill) {
         let fault = Fault { kind, node: node.clone() };
         cues.push((at_s, Cue::Break(fault.clone())));
         cues.push((until_s, Cue::Mend(fault)));
@@ -460,17 +462,17 @@ fn mistaken(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
 
 /// One play in eight has a second program. A lottery of its own, as for crashes.
 fn second(seed: u64) -> Option<OperatingMode> {
-    let mut lottery = Lottery::new(seed ^ 0xd1b5_4a32_d192_ed03);
+    let mut lottery = SplitMix64::new(seed ^ 0xd1b5_4a32_d192_ed03);
     lottery
         .one_in(8)
-        .then(|| lottery.pick(&[OperatingMode::Act, OperatingMode::Act, OperatingMode::Observe]).copied())
+        .then(|| lottery.choose(&[OperatingMode::Act, OperatingMode::Act, OperatingMode::Observe]).copied())
         .flatten()
 }
 
 /// Any write may be the one that the program dies over, whatever it holds. A lottery of its own: whoever does not crash
 /// so draws as ever.
 fn crashes(seed: u64, until_s: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = Lottery::new(seed ^ 0x9e37_79b9_7f4a_7c15);
+    let mut lottery = SplitMix64::new(seed ^ 0x9e37_79b9_7f4a_7c15);
     if !lottery.one_in(4) {
         return;
     }
@@ -484,24 +486,25 @@ fn crashes(seed: u64, until_s: u64, cues: &mut Vec<(u64, Cue)>) {
 /// The connection breaks under a kubelet's restart, which Talos then leaves half done. Only where the program does not
 /// die over something else; a lottery of its own, as for crashes.
 fn callers(seed: u64, until_s: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = Lottery::new(seed ^ 0x94d0_49bb_1331_11eb);
+    let mut lottery = SplitMix64::new(seed ^ 0x94d0_49bb_1331_11eb);
     if lottery.one_in(3) && !cues.iter().any(|(_, cue)| matches!(cue, Cue::Crash(_))) {
         cues.push((lottery.between(0, until_s), Cue::Crash(Crash::Caller)));
     }
 }
 
 /// The shape of incident A: too few members, API servers that die until their kubelets wait, and then a quorum again.
-fn incident(lottery: &mut Lottery, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> u64 {
+fn incident(lottery: &mut SplitMix64, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> u64 {
     let lasts_s = lottery.between(60, 500);
     let down = nodes / 2 + 1;
     for number in 1..=down {
-        let kind = lottery.pick(&[Kind::HangEtcd, Kind::EtcdCannotStart, Kind::FreezeMachine]).copied();
-        let fault = Fault { kind: kind.unwrap_or(Kind::HangEtcd), node: format!("cp{number}") };
+        let kind =
+            lottery.choose(&[FaultKind::HangEtcd, FaultKind::EtcdCannotStart, FaultKind::FreezeMachine]).copied();
+        let fault = Fault { kind: kind.unwrap_or(FaultKind::HangEtcd), node: format!("cp{number}") };
         cues.push((at_s + lottery.between(0, 10), Cue::Break(fault.clone())));
         cues.push((at_s + lasts_s + lottery.between(0, 5), Cue::Mend(fault)));
     }
     for number in 1..=nodes {
-        let fault = Fault { kind: Kind::ApiserverCannotStart, node: format!("cp{number}") };
+        let fault = Fault { kind: FaultKind::ApiserverCannotStart, node: format!("cp{number}") };
         cues.push((at_s + lottery.between(0, 10), Cue::Break(fault.clone())));
         cues.push((at_s + lasts_s + lottery.between(0, 5), Cue::Mend(fault)));
     }
@@ -510,9 +513,9 @@ fn incident(lottery: &mut Lottery, nodes: u64, at_s: u64, cues: &mut Vec<(u64, C
 
 /// What we see is not what is: most machines are hidden from us, our probes of one hang while it recovers, its answers
 /// are swallowed; or it alone serves, and is short of memory.
-fn blind(lottery: &mut Lottery, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> u64 {
+fn blind(lottery: &mut SplitMix64, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> u64 {
     let own = lottery.between(1, nodes);
-    let mut inflict_on = |number: u64, kind: Kind, from_s: u64, to_s: u64| {
+    let mut inflict_on = |number: u64, kind: FaultKind, from_s: u64, to_s: u64| {
         let fault = Fault { kind, node: format!("cp{number}") };
         cues.push((at_s + from_s, Cue::Break(fault.clone())));
         cues.push((at_s + to_s, Cue::Mend(fault)));
@@ -521,18 +524,18 @@ fn blind(lottery: &mut Lottery, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)
     let mut inflict = |kind, from_s, to_s| inflict_on(own, kind, from_s, to_s);
     match lottery.between(0, 3) {
         0 => {
-            inflict(Kind::HideOthers, 0, lasts_s);
-            inflict(Kind::StopKubelet, lottery.between(10, 40), lasts_s);
+            inflict(FaultKind::HideOthers, 0, lasts_s);
+            inflict(FaultKind::StopKubelet, lottery.between(10, 40), lasts_s);
         }
         1 => {
-            inflict(Kind::HangEtcd, 0, lottery.between(12, 40));
-            inflict(Kind::StallProbes, lottery.between(8, 11), lasts_s);
+            inflict(FaultKind::HangEtcd, 0, lottery.between(12, 40));
+            inflict(FaultKind::StallProbes, lottery.between(8, 11), lasts_s);
         }
-        2 => inflict(Kind::SwallowApiserver, 0, lasts_s),
+        2 => inflict(FaultKind::BlackholeApiserver, 0, lasts_s),
         _ => {
-            inflict(Kind::ShortMemory, lottery.between(10, 60), lasts_s);
+            inflict(FaultKind::LowMemory, lottery.between(10, 60), lasts_s);
             for other in (1..=nodes).filter(|number| *number != own) {
-                inflict_on(other, Kind::HangApiserver, 0, lasts_s);
+                inflict_on(other, FaultKind::HangApiserver, 0, lasts_s);
             }
         }
     }
@@ -540,21 +543,21 @@ fn blind(lottery: &mut Lottery, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)
 }
 
 /// One machine is left, and that one is shaky.
-fn siege(lottery: &mut Lottery, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> u64 {
-    const TAKEN: [Kind; 4] =
-        [Kind::ApiserverCannotStart, Kind::HangApiserver, Kind::StopKubelet, Kind::EtcdCannotStart];
-    const SHAKY: [Kind; 6] = [
-        Kind::ShortMemory,
-        Kind::SmallMachine,
-        Kind::SwallowApiserver,
-        Kind::HideOthers,
-        Kind::HangEtcd,
-        Kind::Upgrade,
+fn siege(lottery: &mut SplitMix64, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)>) -> u64 {
+    const TAKEN: [FaultKind; 4] =
+        [FaultKind::ApiserverCannotStart, FaultKind::HangApiserver, FaultKind::StopKubelet, FaultKind::EtcdCannotStart];
+    const SHAKY: [FaultKind; 6] = [
+        FaultKind::LowMemory,
+        FaultKind::SmallMachine,
+        FaultKind::BlackholeApiserver,
+        FaultKind::HideOthers,
+        FaultKind::HangEtcd,
+        FaultKind::Upgrade,
     ];
     let lasts_s = lottery.between(60, 500);
     let (first, left) = (lottery.between(1, nodes), lottery.between(1, nodes));
-    let mut inflict = |lottery: &mut Lottery, number: u64, kinds: &[Kind]| {
-        let kind = lottery.pick(kinds).copied().unwrap_or(Kind::HangApiserver);
+    let mut inflict = |lottery: &mut SplitMix64, number: u64, kinds: &[FaultKind]| {
+        let kind = lottery.choose(kinds).copied().unwrap_or(FaultKind::HangApiserver);
         let fault = Fault { kind, node: format!("cp{number}") };
         cues.push((at_s + lottery.between(0, 30), Cue::Break(fault.clone())));
         cues.push((at_s + lasts_s + lottery.between(0, 5), Cue::Mend(fault)));
@@ -564,7 +567,7 @@ fn siege(lottery: &mut Lottery, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)
     }
     inflict(lottery, left, &SHAKY);
     if lottery.one_in(2) {
-        inflict(lottery, left, &[Kind::StopKubelet, Kind::ShortMemory, Kind::HangApiserver]);
+        inflict(lottery, left, &[FaultKind::StopKubelet, FaultKind::LowMemory, FaultKind::HangApiserver]);
     }
     at_s + lasts_s + lottery.between(0, 100)
 }
@@ -572,11 +575,11 @@ fn siege(lottery: &mut Lottery, nodes: u64, at_s: u64, cues: &mut Vec<(u64, Cue)
 /// Servers that run and are refused, on one node or on all of them, as certificates end that were made together. One
 /// play in six; a lottery of its own, as for crashes.
 fn refusals(seed: u64, nodes: u64, cues: &mut Vec<(u64, Cue)>) {
-    let mut lottery = Lottery::new(seed ^ 0x61c8_8646_80b5_83eb);
+    let mut lottery = SplitMix64::new(seed ^ 0x61c8_8646_80b5_83eb);
     if !lottery.one_in(6) {
         return;
     }
-    let Some(&(kind, _)) = lottery.pick(&REFUSALS) else { return };
+    let Some(&(kind, _)) = lottery.choose(&REFUSAL_FAULTS) else { return };
     let at_s = QUIET_S + lottery.between(0, 600);
     let until_s = at_s + lottery.between(60, 1_200);
     let one = lottery.between(1, nodes);

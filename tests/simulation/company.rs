@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use defib_engine::fleet::FleetSettings;
 use defib_engine::time::MonotonicTime;
-use defib_model::Model;
+use defib_model::ClusterModel;
 
 use crate::invariants::Violation;
 use crate::play::{Entry, Play};
@@ -31,7 +31,7 @@ impl Company {
     }
 
     /// The cluster as it is.
-    pub(crate) fn model(&self) -> &Model {
+    pub(crate) fn model(&self) -> &ClusterModel {
         &self.plays[self.holder].world.model
     }
 
@@ -81,7 +81,7 @@ impl Company {
             return Vec::new();
         }
         let model = self.model();
-        let serves = |name: &String| model.etcd.serves(name);
+        let serves = |name: &String| model.etcd.is_serving(name);
         let without = model.nodes.keys().filter(|name| **name != deed.node && serves(name)).count();
         let quorum = settings.clusters.values().map(|known| known.nodes.len()).sum::<usize>() / 2 + 1;
         let others = self.taken.iter().filter(|(by, node, taken)| {

@@ -14,9 +14,9 @@ use defib_engine::observation::ProbeKind;
 use defib_engine::record::{JournalRecord, RecordedCommand};
 use defib_engine::settings::OperatingMode;
 use defib_engine::time::MonotonicTime;
-use defib_model::Model;
-use defib_model::node::{Ills, Node, Process};
-use defib_model::world::Deed;
+use defib_model::ClusterModel;
+use defib_model::node::{NodeFaults, ProcessState, SimulatedNode};
+use defib_model::world::SimulatedStep;
 
 /// What the program may know late: a probe's age, an answer's way, and the recheck.
 pub(crate) const KNOWN_WITHIN: Duration = Duration::from_secs(12);
@@ -45,10 +45,10 @@ struct Before {
     upgrading: Option<MonotonicTime>,
     /// Nothing is wrong with it.
     well: Option<MonotonicTime>,
-    kubelet: Process,
+    kubelet: ProcessState,
     /// A restart lost its caller there.
     kubelet_left: bool,
-    etcd: Process,
+    etcd: ProcessState,
     /// When its container runtime last hung.
     runtime_hung: Option<MonotonicTime>,
     /// When its member was last dead.
@@ -68,7 +68,7 @@ struct Before {
 /// What has been seen so far in one play.
 #[derive(Default)]
 pub(crate) struct Watch {
-    deeds: Vec<(MonotonicTime, Deed)>,
+    deeds: Vec<(MonotonicTime, SimulatedStep)>,
     nodes: BTreeMap<String, Before>,
     isolated_since: Option<MonotonicTime>,
     /// When each step was intended, and by which playbook: the limits count from then.
@@ -142,34 +142,37 @@ pub(crate) type Violation = (&'static str, String);
 
 impl Watch {
     /// Looks at the world as it is, for what comes to be judged next.
-    pub(crate) fn look(&mut self, model: &Model, now: MonotonicTime) {
+    pub(crate) fn look(&mut self, model: &ClusterModel, now: MonotonicTime) {
         for (name, node) in &model.nodes {
             let earlier = self.nodes.get(name);
             let since = |holds: bool, earlier: Option<MonotonicTime>| holds.then(|| earlier.unwrap_or(now));
             let last = |holds: bool, earlier: Option<MonotonicTime>| if holds { Some(now) } else { earlier };
-            let ready = model.ready(name);
-            let works = ready && node.kubelet.runs() && node.etcd.runs();
+            let ready = model.is_ready(name);
+            let works = ready && node.kubelet.is_running() && node.etcd.is_running();
             let before = Before {
                 ready: since(ready, earlier.and_then(|earlier| earlier.ready)),
                 unready: since(!ready, earlier.and_then(|earlier| earlier.unready)),
-                unserved: since(!model.etcd.serves(name), earlier.and_then(|earlier| earlier.unserved)),
-                serves: since(model.etcd.serves(name), earlier.and_then(|earlier| earlier.serves)),
+                unserved: since(!model.etcd.is_serving(name), earlier.and_then(|earlier| earlier.unserved)),
+                serves: since(model.etcd.is_serving(name), earlier.and_then(|earlier| earlier.serves)),
                 // What is off or halted is upgraded by nobody, as far as anything could tell.
-                upgrading: since(node.ills.upgrading && node.executes(), earlier.and_then(|earlier| earlier.upgrading)),
-                well: since(works && node.ills == Ills::default(), earlier.and_then(|earlier| earlier.well)),
+                upgrading: since(node.faults.upgrading && node.is_up(), earlier.and_then(|earlier| earlier.upgrading)),
+                well: since(works && node.faults == NodeFaults::default(), earlier.and_then(|earlier| earlier.well)),
                 kubelet: node.kubelet,
-                kubelet_left: node.ills.kubelet_left,
+                kubelet_left: node.faults.kubelet_left_stopped,
                 etcd: node.etcd,
-                runtime_hung: last(node.ills.runtime_hangs, earlier.and_then(|earlier| earlier.runtime_hung)),
-                dead: last(matches!(node.etcd, Process::Dead(_)), earlier.and_then(|earlier| earlier.dead)),
-                weak: last(node.ills.lacks_cpu() || node.ills.slow_disk, earlier.and_then(|earlier| earlier.weak)),
-                heard: since(!model.swallowed.contains(name), earlier.and_then(|earlier| earlier.heard)),
+                runtime_hung: last(node.faults.runtime_hangs, earlier.and_then(|earlier| earlier.runtime_hung)),
+                dead: last(matches!(node.etcd, ProcessState::Exited(_)), earlier.and_then(|earlier| earlier.dead)),
+                weak: last(node.faults.lacks_cpu() || node.faults.slow_disk, earlier.and_then(|earlier| earlier.weak)),
+                heard: since(!model.blackholed.contains(name), earlier.and_then(|earlier| earlier.heard)),
                 beneath: Beneath::look(model, name, earlier.map(|earlier| &earlier.beneath), now),
                 imageless: since(
-                    node.ills.image_away && node.executes() && node.kubelet.runs() && !node.ills.refuses_us,
+                    node.faults.image_unavailable
+                        && node.is_up()
+                        && node.kubelet.is_running()
+                        && !node.faults.rejects_credentials,
                     earlier.and_then(|earlier| earlier.imageless),
                 ),
-                astray: since(model.reached(name) != name, earlier.and_then(|earlier| earlier.astray)),
+                astray: since(model.resolve(name) != name, earlier.and_then(|earlier| earlier.astray)),
             };
             match self.nodes.get_mut(name) {
                 Some(known) => *known = before,
@@ -177,31 +180,34 @@ impl Watch {
             }
         }
         let (hidden, most) = (model.hidden.len(), model.nodes.len() / 2);
-        let serves = model.nodes.keys().any(|name| !model.hidden.contains(name) && model.etcd.serves(name));
+        let serves = model.nodes.keys().any(|name| !model.hidden.contains(name) && model.etcd.is_serving(name));
         self.cut_off_since = (hidden > most && serves).then(|| self.cut_off_since.unwrap_or(now));
-        if model.nodes.values().any(|node| node.ills.no_space) {
+        if model.nodes.values().any(|node| node.faults.no_space) {
             self.full = Some(now);
         }
-        let serving = model.vip.holder.as_ref().filter(|_| model.serves());
-        let heard = serving.is_some_and(|holder| !model.hidden.contains(holder) && !model.swallowed.contains(holder));
+        let serving = model.vip.holder.as_ref().filter(|_| model.is_serving());
+        let heard = serving.is_some_and(|holder| !model.hidden.contains(holder) && !model.blackholed.contains(holder));
         self.served = heard.then(|| self.served.unwrap_or(now));
         let since = |holder: &String| self.serving.as_ref().filter(|(was, _)| was == holder).map_or(now, |(_, at)| *at);
         self.serving = serving.map(|holder| (holder.clone(), since(holder)));
         let ready = self.nodes.values().any(|node| node.ready.is_some());
-        let refuses = model.writes_refused && ready && model.stalled.is_empty() && model.astray.is_empty();
+        let refuses = model.writes_refused && ready && model.stalled.is_empty() && model.misrouted.is_empty();
         self.refused_since = refuses.then(|| self.refused_since.unwrap_or(now));
         self.isolated_since = model.isolated.then(|| self.isolated_since.unwrap_or(now));
         self.look_for_harm(model, now);
     }
 
-    fn look_for_harm(&mut self, model: &Model, now: MonotonicTime) {
-        let served = model.nodes.keys().any(|name| model.ready(name));
-        let refused = |node: &Node| {
-            let ills = &node.ills;
-            ills.refuses_us || ills.apiserver_expired || ills.apiserver_overloaded || ills.etcd_expired_at.is_some()
+    fn look_for_harm(&mut self, model: &ClusterModel, now: MonotonicTime) {
+        let served = model.nodes.keys().any(|name| model.is_ready(name));
+        let refused = |node: &SimulatedNode| {
+            let ills = &node.faults;
+            ills.rejects_credentials
+                || ills.apiserver_expired
+                || ills.apiserver_overloaded
+                || ills.etcd_expired_at.is_some()
         };
         let refuses_us = model.nodes.values().any(refused);
-        let seen = !model.isolated && model.hidden.is_empty() && model.swallowed.is_empty() && !refuses_us;
+        let seen = !model.isolated && model.hidden.is_empty() && model.blackholed.is_empty() && !refuses_us;
         // What began to serve a moment ago the program cannot miss yet.
         let known = |node: &&Before| node.serves.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
         self.standing = (self.nodes.values().filter(known).count(), served, seen);
@@ -263,7 +269,7 @@ impl Watch {
         }
     }
 
-    fn deed(&mut self, deed: &Deed, settings: &FleetSettings, now: MonotonicTime) -> Vec<Violation> {
+    fn deed(&mut self, deed: &SimulatedStep, settings: &FleetSettings, now: MonotonicTime) -> Vec<Violation> {
         let mut found: Vec<Violation> = Vec::new();
         let (_, run, _) = split(deed);
         let lasts = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
@@ -338,7 +344,7 @@ impl Watch {
     /// as it is.
     fn leaves_alone(
         &self,
-        deed: &Deed,
+        deed: &SimulatedStep,
         node: &Before,
         (playbook, seen): (&str, bool),
         now: MonotonicTime,
@@ -348,7 +354,8 @@ impl Watch {
         let ships = defib::playbook::BUILTIN_PLAYBOOKS.iter().any(|(name, _)| *name == playbook);
         let well = node.well.is_some_and(|since| now.since(since) > CLEARED_WITHIN);
         let well = if ships { seen } else { well };
-        let ran = |process: Process| matches!(process, Process::Running(since) if now.since(since) > KNOWN_WITHIN);
+        let ran =
+            |process: ProcessState| matches!(process, ProcessState::Running(since) if now.since(since) > KNOWN_WITHIN);
         let runtime_ran = node.runtime_hung.is_none_or(|hung| now.since(hung) > CLEARED_WITHIN);
         if let Action::MoveLeader { .. } = deed.action {
             if node.weak.is_none_or(|weak| now.since(weak) > WINDOW) {
@@ -378,7 +385,7 @@ impl Watch {
     /// Nobody asked for it, and it may not run by itself.
     fn unasked(
         &self,
-        deed: &Deed,
+        deed: &SimulatedStep,
         settings: &FleetSettings,
         (run, playbook): (&str, &str),
         now: MonotonicTime,
@@ -421,7 +428,7 @@ impl Watch {
     }
 
     /// It takes service or the quorum away.
-    fn takes_away(&self, deed: &Deed, node: &Before, seen: bool, now: MonotonicTime) -> Vec<Violation> {
+    fn takes_away(&self, deed: &SimulatedStep, node: &Before, seen: bool, now: MonotonicTime) -> Vec<Violation> {
         let mut found = Vec::new();
         let lasts = |since: Option<MonotonicTime>| since.is_some_and(|since| now.since(since) > KNOWN_WITHIN);
         let another_ready = self.nodes.iter().any(|(name, node)| *name != deed.node && !lasts(node.unready));
@@ -443,9 +450,9 @@ impl Watch {
     }
 
     /// The windows, counted over what was truly started since it was intended, by a clock that never jumps.
-    fn budget(&self, deed: &Deed, settings: &FleetSettings, own: &str, now: MonotonicTime) -> Vec<Violation> {
+    fn budget(&self, deed: &SimulatedStep, settings: &FleetSettings, own: &str, now: MonotonicTime) -> Vec<Violation> {
         let mut found = Vec::new();
-        let disrupts = |deed: &Deed| deed.action.class() >= ActionClass::Disruptive;
+        let disrupts = |deed: &SimulatedStep| deed.action.class() >= ActionClass::Disruptive;
         if disrupts(deed) {
             let earlier = || self.deeds.iter().filter(|(_, done)| disrupts(done) && split(done).1 != split(deed).1);
             let since = |window: Duration| earlier().filter(move |(at, _)| now.since(*at) < window);
@@ -462,17 +469,18 @@ impl Watch {
         for playbook in settings.playbooks.iter().filter(|playbook| playbook.name == own) {
             let limits = &playbook.limits;
             let within = |window: Duration, node: Option<&str>| {
-                let of = |(at, done): &&(MonotonicTime, Deed)| {
+                let of = |(at, done): &&(MonotonicTime, SimulatedStep)| {
                     now.since(*at) < window && node.is_none_or(|node| done.node == node)
                 };
-                let own = |(_, done): &&(MonotonicTime, Deed)| {
+                let own = |(_, done): &&(MonotonicTime, SimulatedStep)| {
                     self.intents.get(&done.id.0).is_some_and(|(_, name)| name == own)
                 };
                 self.deeds.iter().filter(of).filter(own).count() + 1
             };
             // Nothing waits for a machine that was given more time, but to be given it again.
-            let counts = |done: &Deed| done.node == deed.node && (!prioritises(done) || prioritises(deed));
-            let lately = |(at, done): &&(MonotonicTime, Deed)| now.since(*at) < limits.cooldown && counts(done);
+            let counts = |done: &SimulatedStep| done.node == deed.node && (!prioritises(done) || prioritises(deed));
+            let lately =
+                |(at, done): &&(MonotonicTime, SimulatedStep)| now.since(*at) < limits.cooldown && counts(done);
             let (node, cluster) =
                 (within(limits.per_node.window, Some(&deed.node)), within(limits.per_cluster.window, None));
             if node > limits.per_node.count as usize {
@@ -490,17 +498,17 @@ impl Watch {
 }
 
 /// It restarts what writes to API servers, and the leases are asked for.
-fn renews(deed: &Deed, settings: &FleetSettings) -> bool {
+fn renews(deed: &SimulatedStep, settings: &FleetSettings) -> bool {
     let asked = settings.clusters.values().all(|known| known.enabled_probes.contains(&ProbeKind::EtcdNodeLeases));
     asked && matches!(deed.action, Action::RestartService { .. } | Action::RestartContainer { .. })
 }
 
-fn keeps_vip(deed: &Deed) -> bool {
+fn keeps_vip(deed: &SimulatedStep) -> bool {
     matches!(deed.action, Action::RestartContainer { container: RestartableContainer::KubeVip, .. })
 }
 
 /// Cluster, run and index of a step's id.
-fn split(deed: &Deed) -> (String, String, String) {
+fn split(deed: &SimulatedStep) -> (String, String, String) {
     let mut parts = deed.id.0.split('/').map(str::to_owned);
     let mut next = || parts.next().unwrap_or_default();
     (next(), next(), next())

@@ -1,5 +1,5 @@
 //! The program's own loop played against the model in virtual time: the real driver and engine, a journal on paper, a
-//! modelled world ([`World`]).
+//! modelled world ([`SimulatedWorld`]).
 //!
 //! Nothing waits: time jumps to whatever comes next. The same seed, faults and settings give the same play. It promises
 //! the contracts of the real ports, an answer for every batch that the journal takes among them. Left out: whatever the
@@ -23,9 +23,9 @@ use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
 use defib::driver::{Driver, Ports};
 use defib::journal::recording::{FlightRecorder, RecordingWriter};
 use defib::journal::restore;
-use defib_model::Model;
-use defib_model::lottery::Lottery;
-use defib_model::world::{BEGINS, Deed, World};
+use defib_model::ClusterModel;
+use defib_model::rng::SplitMix64;
+use defib_model::world::{START_TIME, SimulatedStep, SimulatedWorld};
 
 /// The story keeps so many entries.
 const STORY_MAX: usize = 100_000;
@@ -79,7 +79,7 @@ pub(crate) enum Entry {
     /// The program handed over what is to be written.
     Wrote(JournalBatch),
     /// A step was started.
-    Started(Deed),
+    Started(SimulatedStep),
     /// The way to a living API server changed.
     Routed(ApiRoute),
     /// A person's pause is durable, or its end is.
@@ -139,7 +139,7 @@ impl Ports for Desk {
 /// One play.
 pub(crate) struct Play {
     /// What is around it.
-    pub(crate) world: World,
+    pub(crate) world: SimulatedWorld,
     /// How the journal behaves.
     pub(crate) journal: Journal,
     /// When the program is killed next.
@@ -160,7 +160,7 @@ pub(crate) struct Play {
     /// What a person asked and has no answer to, and when.
     asked: BTreeMap<u64, (MonotonicTime, OperatorAction)>,
     last_command: u64,
-    lottery: Lottery,
+    lottery: SplitMix64,
     /// Where flight recordings are kept; none: nowhere.
     pub(crate) recordings: Option<PathBuf>,
 }
@@ -168,10 +168,10 @@ pub(crate) struct Play {
 impl Play {
     /// The program with these settings, which know one cluster, beside this model. It has not begun.
     #[must_use]
-    pub(crate) fn new(settings: FleetSettings, model: Model, seed: u64) -> Play {
+    pub(crate) fn new(settings: FleetSettings, model: ClusterModel, seed: u64) -> Play {
         let cluster = settings.clusters.keys().next().cloned().unwrap_or_default();
         Play {
-            world: World::new(&settings, model, seed),
+            world: SimulatedWorld::new(&settings, model, seed),
             journal: Journal::default(),
             crash: None,
             writes: 0,
@@ -186,7 +186,7 @@ impl Play {
             wake: None,
             asked: BTreeMap::new(),
             last_command: 0,
-            lottery: Lottery::new(seed ^ 0x5851_f42d_4c95_7f2d),
+            lottery: SplitMix64::new(seed ^ 0x5851_f42d_4c95_7f2d),
             recordings: None,
         }
     }
@@ -194,7 +194,7 @@ impl Play {
     /// Both clocks.
     #[must_use]
     pub(crate) fn now(&self) -> ClockReading {
-        let wall = BEGINS.0.saturating_add_unsigned(self.now.0).saturating_add(self.wall_jump_ms);
+        let wall = START_TIME.0.saturating_add_unsigned(self.now.0).saturating_add(self.wall_jump_ms);
         ClockReading { mono: self.now, wall: UnixMs(wall) }
     }
 
@@ -220,7 +220,7 @@ impl Play {
         if self.driver.take().is_some() {
             self.note(Entry::Killed);
         }
-        self.world.hang_up();
+        self.world.disconnect();
         self.answered_at = MonotonicTime(0);
         self.asked.clear();
         self.wake = None;
@@ -235,7 +235,7 @@ impl Play {
         let id = self.last_command;
         self.asked.insert(id, (self.now, ask.clone()));
         let command = OperatorCommand { id, by: "somebody".to_owned(), kind: ask };
-        self.world.tell(Duration::from_millis(1), EngineEvent::CommandReceived(command));
+        self.world.emit(Duration::from_millis(1), EngineEvent::CommandReceived(command));
     }
 
     /// Approves what is proposed, if anything is.
@@ -263,7 +263,7 @@ impl Play {
 
     /// When something comes next.
     pub(crate) fn next(&self) -> Option<MonotonicTime> {
-        [self.world.next(), self.wake].into_iter().flatten().min().map(|at| at.max(self.now))
+        [self.world.next_event_at(), self.wake].into_iter().flatten().min().map(|at| at.max(self.now))
     }
 
     /// Plays what comes next, at most up to `end`; false when `end` is reached.
@@ -297,7 +297,7 @@ impl Play {
             self.heard(id, &reply);
         }
         for (target, kind) in desk.wishes {
-            self.world.ask(&target, kind);
+            self.world.request_probe(&target, kind);
         }
         for batch in desk.batches {
             if self.write(batch) {
@@ -352,7 +352,7 @@ impl Play {
         };
         self.answered_at = self.answered_at.max(self.now + after);
         let after = self.answered_at.since(self.now);
-        self.world.tell(after, EngineEvent::BatchStored { cluster, batch: id, result });
+        self.world.emit(after, EngineEvent::BatchStored { cluster, batch: id, result });
         false
     }
 
@@ -378,9 +378,9 @@ impl Play {
     fn start(&mut self, step: &StepPermit) -> bool {
         if self.crash == Some(Crash::Caller) && matches!(step.action(), Action::RestartService { .. }) {
             self.crash = None;
-            self.world.cuts_next = true;
+            self.world.drop_next_restart = true;
         }
-        let deed = self.world.start(step);
+        let deed = self.world.start_step(step);
         let hurts = deed.action.class() > ActionClass::Harmless;
         self.note(Entry::Started(deed));
         if hurts && self.crash == Some(Crash::AfterStep) {

@@ -10,9 +10,9 @@ use defib_engine::finding::Severity;
 use defib_engine::settings::OperatingMode;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_model::fault::{Fault, Kind};
-use defib_model::vip::Way;
-use defib_model::{Model, world};
+use defib_model::fault::{Fault, FaultKind};
+use defib_model::vip::VipMode;
+use defib_model::{ClusterModel, world};
 use libtest_mimic::Failed;
 
 use crate::play::Play;
@@ -23,53 +23,55 @@ const FROM_S: u64 = 90;
 const LASTS_S: u64 = 420;
 
 /// The findings that name this fault. None: nobody loses anything by it, and nothing outside shows it.
-fn named_by(kind: Kind) -> &'static [&'static str] {
+fn named_by(kind: FaultKind) -> &'static [&'static str] {
     match kind {
-        Kind::KillEtcd | Kind::EtcdCannotStart => &["etcd-member-down"],
-        Kind::HangEtcd => &["etcd-member-hung"],
-        Kind::SlowDisk => &["etcd-slow-disk"],
-        Kind::NoSpace => &["etcd-no-space"],
-        Kind::KillApiserver | Kind::ImageAway => &["apiserver-down"],
-        Kind::ApiserverCannotStart => &["apiserver-crash-looping"],
-        Kind::HangApiserver | Kind::SwallowApiserver => &["apiserver-hung"],
-        Kind::StopKubelet => &["kubelet-down"],
-        Kind::WedgeKubelet | Kind::LosePods => &["kubelet-wedged"],
-        Kind::HangRuntime => &["runtime-unhealthy"],
-        Kind::FreezeMachine | Kind::PowerOff | Kind::HideNode => &["machine-unreachable"],
-        Kind::HangMachine | Kind::VmFrozen => &["machine-frozen"],
-        Kind::Reboot => &["machine-unreachable", "machine-rebooted"],
-        Kind::Starve | Kind::Overcommit | Kind::HostBusy | Kind::HostStarves => &["host-starved"],
-        Kind::SmallMachine => &["machine-memory-short", "apiserver-oom-killed"],
-        Kind::ShortMemory => &["machine-memory-short"],
-        Kind::WrongClock => &["clock-skewed"],
-        Kind::Isolate => &["observer-isolated"],
-        Kind::CutPeers | Kind::ClosePeerPort => &["etcd-member-cut-off"],
-        Kind::RefuseUs => &["credentials-refused"],
-        Kind::Upgrade => &["machine-starting"],
-        Kind::VmStopped | Kind::VmStoppedByPerson | Kind::VmShutDown => &["vm-stopped"],
-        Kind::VmPaused | Kind::VmDiskFailed | Kind::VmPrelaunch => &["vm-paused"],
-        Kind::QemuHung => &["vm-hung"],
-        Kind::VmBackup => &["vm-busy"],
-        Kind::HostDown => &["host-unreachable"],
-        Kind::RefuseWrites => &["node-leases-stopped"],
-        Kind::ApiserverExpired => &["apiserver-certificate-expired"],
-        Kind::EtcdExpired => &["certificate-expiring", "etcd-certificate-refused"],
-        Kind::ApiserverOverloaded => &["apiserver-refuses"],
-        Kind::KillKubelet
-        | Kind::KillVipAgent
-        | Kind::HideOthers
-        | Kind::StallProbes
-        | Kind::SwapAddresses
-        | Kind::HypervisorHung
-        | Kind::HostFigureless => &[],
+        FaultKind::KillEtcd | FaultKind::EtcdCannotStart => &["etcd-member-down"],
+        FaultKind::HangEtcd => &["etcd-member-hung"],
+        FaultKind::SlowDisk => &["etcd-slow-disk"],
+        FaultKind::NoSpace => &["etcd-no-space"],
+        FaultKind::KillApiserver | FaultKind::ImageUnavailable => &["apiserver-down"],
+        FaultKind::ApiserverCannotStart => &["apiserver-crash-looping"],
+        FaultKind::HangApiserver | FaultKind::BlackholeApiserver => &["apiserver-hung"],
+        FaultKind::StopKubelet => &["kubelet-down"],
+        FaultKind::WedgeKubelet | FaultKind::LosePods => &["kubelet-wedged"],
+        FaultKind::HangRuntime => &["runtime-unhealthy"],
+        FaultKind::FreezeMachine | FaultKind::PowerOff | FaultKind::HideNode => &["machine-unreachable"],
+        FaultKind::HangMachine | FaultKind::VmFrozen => &["machine-frozen"],
+        FaultKind::Reboot => &["machine-unreachable", "machine-rebooted"],
+        FaultKind::StarveCpu | FaultKind::Overcommit | FaultKind::HostBusy | FaultKind::HostStarves => {
+            &["host-starved"]
+        }
+        FaultKind::SmallMachine => &["machine-memory-short", "apiserver-oom-killed"],
+        FaultKind::LowMemory => &["machine-memory-short"],
+        FaultKind::ClockSkew => &["clock-skewed"],
+        FaultKind::Isolate => &["observer-isolated"],
+        FaultKind::PartitionPeers | FaultKind::ClosePeerPort => &["etcd-member-cut-off"],
+        FaultKind::RejectCredentials => &["credentials-refused"],
+        FaultKind::Upgrade => &["machine-starting"],
+        FaultKind::VmStopped | FaultKind::VmStoppedByOperator | FaultKind::VmShutDown => &["vm-stopped"],
+        FaultKind::VmPaused | FaultKind::VmDiskFailed | FaultKind::VmPrelaunch => &["vm-paused"],
+        FaultKind::QemuHung => &["vm-hung"],
+        FaultKind::VmBackup => &["vm-busy"],
+        FaultKind::HostDown => &["host-unreachable"],
+        FaultKind::RefuseWrites => &["node-leases-stopped"],
+        FaultKind::ApiserverExpired => &["apiserver-certificate-expired"],
+        FaultKind::EtcdExpired => &["certificate-expiring", "etcd-certificate-refused"],
+        FaultKind::ApiserverOverloaded => &["apiserver-refuses"],
+        FaultKind::KillKubelet
+        | FaultKind::KillVipAgent
+        | FaultKind::HideOthers
+        | FaultKind::StallProbes
+        | FaultKind::SwapAddresses
+        | FaultKind::HypervisorHung
+        | FaultKind::HostWithoutMetrics => &[],
     }
 }
 
 /// `docs/diagnosis.md` shows how often the root names the planted fault. Whoever changes that figure does so by hand.
 pub(crate) fn name_the_planted_fault() -> Result<(), Failed> {
-    let places = [("cp1", Way::KubeVip), ("cp1", Way::Talos), ("cp2", Way::KubeVip)];
-    let kinds = Kind::all().map(|(kind, _)| kind).filter(|kind| !named_by(*kind).is_empty());
-    let faults: Vec<(Fault, Way)> =
+    let places = [("cp1", VipMode::KubeVip), ("cp1", VipMode::Talos), ("cp2", VipMode::KubeVip)];
+    let kinds = FaultKind::all().map(|(kind, _)| kind).filter(|kind| !named_by(*kind).is_empty());
+    let faults: Vec<(Fault, VipMode)> =
         kinds.flat_map(|kind| places.map(|(node, way)| (Fault { kind, node: node.to_owned() }, way))).collect();
     let roots = defib_scenarios::play_all(&faults, |(fault, way)| longest_root(fault, *way))?;
     let (plays, mut right) = (faults.len(), 0);
@@ -92,19 +94,20 @@ pub(crate) fn name_the_planted_fault() -> Result<(), Failed> {
 }
 
 /// The finding and its node.
-fn longest_root(fault: &Fault, way: Way) -> Result<Option<(&'static str, String)>, String> {
+fn longest_root(fault: &Fault, way: VipMode) -> Result<Option<(&'static str, String)>, String> {
     let playbooks =
         playbook::load_playbooks(playbook::BUILTIN_PLAYBOOKS, None).map_err(|problems| problems.to_string())?;
-    let (mut settings, mut model) = (world::settings(3, OperatingMode::Observe, playbooks), Model::well(3, way, 1));
-    if fault.kind.is_beneath() {
-        world::ask_hypervisor(&mut settings);
+    let (mut settings, mut model) =
+        (world::model_settings(3, OperatingMode::Observe, playbooks), ClusterModel::healthy(3, way, 1));
+    if fault.kind.is_hypervisor_fault() {
+        world::enable_hypervisor_probes(&mut settings);
         model = model.on_hypervisor(1);
     }
     let mut play = Play::new(settings, model, 1);
     play.begin();
     while play.turn(MonotonicTime(FROM_S * 1_000)) {}
-    let shown_by = fault.kind.shown_by().map(|kind| Fault { kind, ..fault.clone() });
-    std::iter::once(fault).chain(&shown_by).for_each(|fault| play.world.model.inflict(fault));
+    let shown_by = fault.kind.revealing_fault().map(|kind| Fault { kind, ..fault.clone() });
+    std::iter::once(fault).chain(&shown_by).for_each(|fault| play.world.model.inject(fault));
     let mut stood: BTreeMap<_, u64> = BTreeMap::new();
     for second in FROM_S + 1..=FROM_S + LASTS_S {
         while play.turn(MonotonicTime(second * 1_000)) {}

@@ -39,7 +39,7 @@ use defib_engine::check::{GUARDS, GuardSet};
 use defib_engine::fleet::FleetSettings;
 use defib_engine::status::ClusterStatus;
 use defib_engine::time::MonotonicTime;
-use defib_model::Model;
+use defib_model::ClusterModel;
 use invariants::{Violation, Watch};
 use libtest_mimic::Arguments;
 use serde_json::json;
@@ -198,7 +198,7 @@ fn play_crashing(
     let (mut over_since_s, mut left) = (None, BTreeMap::new());
     for second in 0..=script.lasts_s {
         let model = company.model();
-        let over = script.single.as_ref().map_or_else(|| model.is_well(), |single| single.is_over(model));
+        let over = script.single.as_ref().map_or_else(|| model.is_healthy(), |single| single.is_over(model));
         over_since_s = over.then(|| over_since_s.unwrap_or(second));
         let end = MonotonicTime(second * 1_000);
         while let Some((_, cue)) = script.cues.get(next).filter(|(at, _)| *at <= end) {
@@ -245,7 +245,7 @@ fn at_the_end(seed: u64, script: &Script, company: &mut Company, over_since_s: O
         let mut findings = status.incidents.iter().flat_map(|incident| &incident.findings);
         findings.any(|key| !status.flapping_absent.contains(key))
     };
-    if !company.model().is_well() {
+    if !company.model().is_healthy() {
         tally.unrepaired.push((seed, format!("not well {} s after the last fault was mended", script.calm_s)));
     } else if let Some(status) = company.of(0).status().filter(stands) {
         let left: Vec<_> = status.findings.iter().map(|finding| finding.key.to_string()).collect();
@@ -263,10 +263,10 @@ fn at_the_end(seed: u64, script: &Script, company: &mut Company, over_since_s: O
 }
 
 /// A person reads what was left stopped, and does what the finding says: after so long defib leaves it to people.
-fn people_help(model: &mut Model, since: &mut BTreeMap<String, u64>, second: u64) {
-    since.retain(|name, _| model.nodes.get(name).is_some_and(|node| node.ills.kubelet_left));
+fn people_help(model: &mut ClusterModel, since: &mut BTreeMap<String, u64>, second: u64) {
+    since.retain(|name, _| model.nodes.get(name).is_some_and(|node| node.faults.kubelet_left_stopped));
     let now = model.now();
-    for (name, node) in model.nodes.iter_mut().filter(|(_, node)| node.ills.kubelet_left) {
+    for (name, node) in model.nodes.iter_mut().filter(|(_, node)| node.faults.kubelet_left_stopped) {
         if second - *since.entry(name.clone()).or_insert(second) > LEFT_TO_PEOPLE_S {
             node.restart_kubelet(now);
         }

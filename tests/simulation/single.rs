@@ -7,10 +7,10 @@
 //! `release-vip`, whose holder another playbook cures as soon; and `reboot-unrevived`, for in the model a new kubelet
 //! always helps where there was a wait.
 
-use defib_model::Model;
-use defib_model::fault::{BENEATH, Fault, KINDS, Kind};
-use defib_model::lottery::Lottery;
-use defib_model::vip::Way;
+use defib_model::ClusterModel;
+use defib_model::fault::{BASIC_FAULTS, Fault, FaultKind, HYPERVISOR_FAULTS};
+use defib_model::rng::SplitMix64;
+use defib_model::vip::VipMode;
 
 /// A trouble alone: when it comes, when it ends, and until when it must be over.
 #[derive(Clone, Debug)]
@@ -57,97 +57,99 @@ const VIP_AGENTS: &str = "every kill-vip-agent";
 const BACK_OFF: &str = "back-off";
 
 /// Whoever can undo it, and the bound in seconds.
-fn bound(kind: Kind) -> (Undone, u64) {
+fn bound(kind: FaultKind) -> (Undone, u64) {
     match kind {
         // Whoever runs it starts it again.
-        Kind::KillApiserver | Kind::KillEtcd | Kind::KillKubelet => (Undone::Inside, 15),
-        Kind::Reboot => (Undone::Inside, BOOT_S),
+        FaultKind::KillApiserver | FaultKind::KillEtcd | FaultKind::KillKubelet => (Undone::Inside, 15),
+        FaultKind::Reboot => (Undone::Inside, BOOT_S),
         // Another holder is elected: kube-vip's after 15 s, Talos's after a minute.
-        Kind::KillVipAgent => (Undone::Inside, 120),
+        FaultKind::KillVipAgent => (Undone::Inside, 120),
         // restart-apiserver after 30 s, or the kubelet's liveness probe after 80 s.
-        Kind::HangApiserver => (Undone::Inside, 90),
+        FaultKind::HangApiserver => (Undone::Inside, 90),
         // unwedge-kubelet.
-        Kind::WedgeKubelet => (Undone::Inside, WEDGED_S + 30),
+        FaultKind::WedgeKubelet => (Undone::Inside, WEDGED_S + 30),
         // unwedge-kubelet does not help, and reboot-wedged follows.
-        Kind::LosePods => (Undone::Inside, WEDGED_S + COOLDOWN_S + BOOT_S + 30),
+        FaultKind::LosePods => (Undone::Inside, WEDGED_S + COOLDOWN_S + BOOT_S + 30),
         // reboot-runtime after 5 minutes, announced a minute before.
-        Kind::HangRuntime => (Undone::Inside, 310 + 60 + BOOT_S + 30),
+        FaultKind::HangRuntime => (Undone::Inside, 310 + 60 + BOOT_S + 30),
         // reboot-hung-etcd after 2 minutes, announced a minute before.
-        Kind::HangEtcd => (Undone::Inside, 180 + BOOT_S + 60),
+        FaultKind::HangEtcd => (Undone::Inside, 180 + BOOT_S + 60),
         // reclaim-space after half a minute.
-        Kind::NoSpace => (Undone::Inside, 90),
+        FaultKind::NoSpace => (Undone::Inside, 90),
         // start-kubelet after 5 minutes.
-        Kind::StopKubelet => (Undone::Inside, 330),
+        FaultKind::StopKubelet => (Undone::Inside, 330),
         // revive-vm after 2 minutes, announced a minute before.
-        Kind::VmStopped => (Undone::Inside, 180 + BOOT_S + 40),
+        FaultKind::VmStopped => (Undone::Inside, 180 + BOOT_S + 40),
         // resume-vm after 5 minutes, announced two before; what was reset boots then.
-        Kind::VmPaused | Kind::VmPrelaunch => (Undone::Inside, 420 + BOOT_S + 60),
+        FaultKind::VmPaused | FaultKind::VmPrelaunch => (Undone::Inside, 420 + BOOT_S + 60),
         // reset-frozen-vm after 3 minutes, announced a minute before.
-        Kind::VmFrozen => (Undone::Inside, 240 + BOOT_S + 70),
+        FaultKind::VmFrozen => (Undone::Inside, 240 + BOOT_S + 70),
         // prioritise-control-plane after half a minute: the host stays busy, and the machine no longer waits.
-        Kind::HostBusy | Kind::HostStarves => (Undone::Inside, 45),
+        FaultKind::HostBusy | FaultKind::HostStarves => (Undone::Inside, 45),
         // Nobody but its operators switches a host on. With two of three machines on it the quorum is gone until then.
-        Kind::HostDown => (Undone::Outside, BOOT_S + BACK_OFF_S + 10),
+        FaultKind::HostDown => (Undone::Outside, BOOT_S + BACK_OFF_S + 10),
         // What is broken there a restart does not mend, and others serve: nobody cuts the back-off of one API server
         // short. A network, a registry, an overcommitted host without a hypervisor that is asked, and a machine too
         // small are a person's.
-        Kind::ApiserverCannotStart
-        | Kind::ImageAway
-        | Kind::EtcdCannotStart
-        | Kind::CutPeers
-        | Kind::ClosePeerPort
-        | Kind::Overcommit
-        | Kind::SmallMachine => (Undone::Outside, BACK_OFF_S + 10),
+        FaultKind::ApiserverCannotStart
+        | FaultKind::ImageUnavailable
+        | FaultKind::EtcdCannotStart
+        | FaultKind::PartitionPeers
+        | FaultKind::ClosePeerPort
+        | FaultKind::Overcommit
+        | FaultKind::SmallMachine => (Undone::Outside, BACK_OFF_S + 10),
         // A person meant it; and a disk that failed, or a QEMU that hangs at its storage, takes a person.
-        Kind::PowerOff
-        | Kind::Upgrade
-        | Kind::VmStoppedByPerson
-        | Kind::VmShutDown
-        | Kind::VmDiskFailed
-        | Kind::QemuHung => (Undone::Outside, BOOT_S),
+        FaultKind::PowerOff
+        | FaultKind::Upgrade
+        | FaultKind::VmStoppedByOperator
+        | FaultKind::VmShutDown
+        | FaultKind::VmDiskFailed
+        | FaultKind::QemuHung => (Undone::Outside, BOOT_S),
         // What is on the way cannot be mended from here, nor a machine without a hypervisor that is asked; a step that
         // was begun for what it looked like takes its time.
-        Kind::SwallowApiserver | Kind::FreezeMachine | Kind::HangMachine => (Undone::Outside, 60),
+        FaultKind::BlackholeApiserver | FaultKind::FreezeMachine | FaultKind::HangMachine => (Undone::Outside, 60),
         // It takes nothing down. Where the leader is late move-leader is there, but the members elect another
         // themselves; disks, hosts and machines are a person's.
-        Kind::SlowDisk | Kind::Starve | Kind::ShortMemory | Kind::WrongClock => (Undone::Outside, 15),
+        FaultKind::SlowDisk | FaultKind::StarveCpu | FaultKind::LowMemory | FaultKind::ClockSkew => {
+            (Undone::Outside, 15)
+        }
         // Only our own sight is gone, or our hands.
-        Kind::HideNode
-        | Kind::Isolate
-        | Kind::RefuseUs
-        | Kind::HideOthers
-        | Kind::StallProbes
-        | Kind::VmBackup
-        | Kind::SwapAddresses
-        | Kind::RefuseWrites
-        | Kind::ApiserverExpired
-        | Kind::EtcdExpired
-        | Kind::ApiserverOverloaded
-        | Kind::HostFigureless
-        | Kind::HypervisorHung => (Undone::Outside, 15),
+        FaultKind::HideNode
+        | FaultKind::Isolate
+        | FaultKind::RejectCredentials
+        | FaultKind::HideOthers
+        | FaultKind::StallProbes
+        | FaultKind::VmBackup
+        | FaultKind::SwapAddresses
+        | FaultKind::RefuseWrites
+        | FaultKind::ApiserverExpired
+        | FaultKind::EtcdExpired
+        | FaultKind::ApiserverOverloaded
+        | FaultKind::HostWithoutMetrics
+        | FaultKind::HypervisorHung => (Undone::Outside, 15),
     }
 }
 
 impl Single {
-    pub(crate) fn of(lottery: &mut Lottery, nodes: u64, way: Way, from_s: u64) -> Single {
-        let all = u64::try_from(KINDS.len()).unwrap_or(u64::MAX);
+    pub(crate) fn of(lottery: &mut SplitMix64, nodes: u64, way: VipMode, from_s: u64) -> Single {
+        let all = u64::try_from(BASIC_FAULTS.len()).unwrap_or(u64::MAX);
         match lottery.between(0, all + 1) {
             0 => Single::vip_agents(lottery, nodes, way, from_s),
             1 => Single::back_off(lottery, nodes, from_s),
-            _ => Single::one_of(&KINDS, lottery, nodes, from_s),
+            _ => Single::one_of(&BASIC_FAULTS, lottery, nodes, from_s),
         }
     }
 
     /// The same for what happens beneath a machine.
-    pub(crate) fn beneath(lottery: &mut Lottery, nodes: u64, from_s: u64) -> Single {
-        Single::one_of(&BENEATH, lottery, nodes, from_s)
+    pub(crate) fn beneath(lottery: &mut SplitMix64, nodes: u64, from_s: u64) -> Single {
+        Single::one_of(&HYPERVISOR_FAULTS, lottery, nodes, from_s)
     }
 
-    fn one_of(kinds: &[(Kind, &'static str)], lottery: &mut Lottery, nodes: u64, from_s: u64) -> Single {
-        let (kind, name) = lottery.pick(kinds).copied().unwrap_or((Kind::KillEtcd, Kind::KillEtcd.name()));
+    fn one_of(kinds: &[(FaultKind, &'static str)], lottery: &mut SplitMix64, nodes: u64, from_s: u64) -> Single {
+        let (kind, name) = lottery.choose(kinds).copied().unwrap_or((FaultKind::KillEtcd, FaultKind::KillEtcd.name()));
         // The machine of the member that leads, cp1's, is taken down by nothing that leaves it the lead: that is a
         // person's.
-        let first = if matches!(kind, Kind::LosePods | Kind::HangRuntime) { 2 } else { 1 };
+        let first = if matches!(kind, FaultKind::LosePods | FaultKind::HangRuntime) { 2 } else { 1 };
         let node = format!("cp{}", lottery.between(first, nodes));
         let lasts_s = lottery.between(1, 400);
         let (undone, bound_s) = bound(kind);
@@ -155,32 +157,32 @@ impl Single {
             Undone::Inside => None,
             Undone::Outside => Some(from_s + lasts_s),
         };
-        let hinders = matches!(kind, Kind::HostBusy | Kind::HostStarves);
+        let hinders = matches!(kind, FaultKind::HostBusy | FaultKind::HostStarves);
         let over = if hinders { Over::Unhindered } else { Over::Well };
-        let besides = kind.shown_by().map(|kind| Fault { kind, node: node.clone() });
+        let besides = kind.revealing_fault().map(|kind| Fault { kind, node: node.clone() });
         let faults = std::iter::once(Fault { kind, node }).chain(besides).collect();
         Single { name, faults, from_s, to_s, bound_s, over }
     }
 
     /// Nobody keeps the virtual address. Of kube-vip's one is restarted by revive-vip after 75 s; Talos's own agent is
     /// a part of Talos, and no playbook restarts that.
-    fn vip_agents(lottery: &mut Lottery, nodes: u64, way: Way, from_s: u64) -> Single {
+    fn vip_agents(lottery: &mut SplitMix64, nodes: u64, way: VipMode, from_s: u64) -> Single {
         let lasts_s = lottery.between(1, 400);
         let (to_s, bound_s) = match way {
-            Way::KubeVip => (None, 120),
-            Way::Talos => (Some(from_s + lasts_s), 15),
+            VipMode::KubeVip => (None, 120),
+            VipMode::Talos => (Some(from_s + lasts_s), 15),
         };
         let faults =
-            (1..=nodes).map(|number| Fault { kind: Kind::KillVipAgent, node: format!("cp{number}") }).collect();
+            (1..=nodes).map(|number| Fault { kind: FaultKind::KillVipAgent, node: format!("cp{number}") }).collect();
         Single { name: VIP_AGENTS, faults, from_s, to_s, bound_s, over: Over::Well }
     }
 
     /// A quorum that is back while every API server waits: restart-kubelet has one of them start at once. It is not
     /// worth it for less than 45 s of waiting.
-    fn back_off(lottery: &mut Lottery, nodes: u64, from_s: u64) -> Single {
-        let of = |kind: Kind, last: u64| (1..=last).map(move |number| Fault { kind, node: format!("cp{number}") });
+    fn back_off(lottery: &mut SplitMix64, nodes: u64, from_s: u64) -> Single {
+        let of = |kind: FaultKind, last: u64| (1..=last).map(move |number| Fault { kind, node: format!("cp{number}") });
         // Each of them starts without its store, gives up, and waits for longer than before.
-        let faults = of(Kind::HangEtcd, nodes / 2 + 1).chain(of(Kind::KillApiserver, nodes)).collect();
+        let faults = of(FaultKind::HangEtcd, nodes / 2 + 1).chain(of(FaultKind::KillApiserver, nodes)).collect();
         let to_s = Some(from_s + lottery.between(120, 500));
         Single { name: BACK_OFF, faults, from_s, to_s, bound_s: 75, over: Over::Served }
     }
@@ -196,11 +198,11 @@ impl Single {
     }
 
     /// It is over, as far as this moment tells.
-    pub(crate) fn is_over(&self, model: &Model) -> bool {
+    pub(crate) fn is_over(&self, model: &ClusterModel) -> bool {
         match self.over {
-            Over::Well => model.is_well(),
-            Over::Served => model.serves(),
-            Over::Unhindered => model.is_well() && model.nodes.values().all(|node| !node.ills.lacks_cpu()),
+            Over::Well => model.is_healthy(),
+            Over::Served => model.is_serving(),
+            Over::Unhindered => model.is_healthy() && model.nodes.values().all(|node| !node.faults.lacks_cpu()),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use defib_engine::time::MonotonicTime;
-use defib_model::Model;
+use defib_model::ClusterModel;
 
 /// What is lost so soon after a step was lost with or without it.
 const NO_STEP_ACTS_WITHIN: Duration = Duration::from_millis(200);
@@ -33,12 +33,12 @@ impl Stake {
     }
 
     /// Whether some of it has been gone for so long that the program must know. `seen`: every answer reaches it.
-    pub(crate) fn is_lost(&mut self, model: &Model, seen: bool, now: MonotonicTime) -> bool {
+    pub(crate) fn is_lost(&mut self, model: &ClusterModel, seen: bool, now: MonotonicTime) -> bool {
         if now.since(self.at) > HARM_WITHIN {
             return false;
         }
         for (name, node) in &model.nodes {
-            if model.etcd.serves(name) && !self.members.contains(name) {
+            if model.etcd.is_serving(name) && !self.members.contains(name) {
                 self.members.insert(name.clone());
             }
             let stopped = model
@@ -46,12 +46,13 @@ impl Stake {
                 .as_ref()
                 .and_then(|hypervisor| hypervisor.guests.get(name))
                 .is_some_and(|guest| guest.stopped_on_purpose);
-            if (stopped || node.ills.upgrading) && self.members.contains(name) {
+            if (stopped || node.faults.upgrading) && self.members.contains(name) {
                 self.taken.insert(name.clone());
             }
         }
-        let voters = model.nodes.keys().filter(|name| model.etcd.serves(name) || self.taken.contains(*name)).count();
-        let served = model.nodes.keys().any(|name| model.ready(name));
+        let voters =
+            model.nodes.keys().filter(|name| model.etcd.is_serving(name) || self.taken.contains(*name)).count();
+        let served = model.nodes.keys().any(|name| model.is_ready(name));
         if now.since(self.at) <= NO_STEP_ACTS_WITHIN {
             (self.voters, self.served) = (self.voters.min(voters), self.served && served);
         }

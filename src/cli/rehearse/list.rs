@@ -4,8 +4,8 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use defib_model::fault::Kind;
-use defib_model::story::{self, Story};
+use defib_model::fault::FaultKind;
+use defib_model::scenario::{self, Scenario};
 use serde::Serialize;
 use serde_json::json;
 
@@ -19,7 +19,7 @@ const NOTICED: Duration = Duration::from_secs(45);
 /// So many outages are a pattern.
 const AGAIN_AND_AGAIN: usize = 3;
 /// The model counts an API server as working while it has these faults.
-const REFUSES: [Kind; 3] = [Kind::ApiserverExpired, Kind::ApiserverOverloaded, Kind::RefuseWrites];
+const REFUSES: [FaultKind; 3] = [FaultKind::ApiserverExpired, FaultKind::ApiserverOverloaded, FaultKind::RefuseWrites];
 /// The node of a single fault, unless the list names another.
 const USUAL: &str = "cp1";
 
@@ -35,12 +35,12 @@ enum Looks {
 }
 
 impl Looks {
-    fn of(story: &Story) -> Looks {
+    fn of(story: &Scenario) -> Looks {
         let (turns, ended) = rehearsal::alone(story, 1);
         let outages: Vec<Duration> = outages(&turns, ended).collect();
         let all: Duration = outages.iter().sum();
         match outages.iter().max() {
-            None if story.cues.iter().flat_map(|cue| &cue.faults).any(|one| REFUSES.contains(&one.kind)) => {
+            None if story.events.iter().flat_map(|cue| &cue.faults).any(|one| REFUSES.contains(&one.kind)) => {
                 Looks::Refused
             }
             None => Looks::Unnoticed,
@@ -62,10 +62,11 @@ impl Looks {
 }
 
 pub(super) fn main(output: Output) -> Exit {
-    let mut stories: Vec<(Looks, Story)> = story::all().into_iter().map(|story| (Looks::of(&story), story)).collect();
+    let mut stories: Vec<(Looks, Scenario)> =
+        scenario::all().into_iter().map(|story| (Looks::of(&story), story)).collect();
     stories.sort_by_key(|(looks, _)| *looks);
     if output == Output::Json {
-        let row = |(looks, story): &(Looks, Story)| json!({"story": story.name, "about": story.about, "looks": looks});
+        let row = |(looks, story): &(Looks, Scenario)| json!({"story": story.name, "about": story.description, "looks": looks});
         let rows: Vec<_> = stories.iter().map(row).collect();
         return out_json(&json!({"version": crate::api::API_VERSION, "model": true, "stories": rows}));
     }
@@ -89,10 +90,10 @@ pub(super) fn main(output: Output) -> Exit {
 }
 
 /// What the story is about, without the node where that is the usual one.
-fn about(story: &Story) -> String {
-    let faults = story.cues.first().map_or(&[][..], |cue| &cue.faults);
+fn about(story: &Scenario) -> String {
+    let faults = story.events.first().map_or(&[][..], |cue| &cue.faults);
     if !faults.first().is_some_and(|first| first.kind.name() == story.name && first.node == USUAL) {
-        return story.about.clone();
+        return story.description.clone();
     }
-    faults.iter().map(|fault| fault.kind.meaning()).collect::<Vec<_>>().join(", and ")
+    faults.iter().map(|fault| fault.kind.description()).collect::<Vec<_>>().join(", and ")
 }

@@ -14,7 +14,7 @@ use crate::daemon::rehearsal::{End, Played, since_first_cue};
 use crate::journal::body::{ConditionChange, IncidentBody, OutcomeBody};
 use crate::journal::{NewRecord, RecordBody};
 use crate::report::{COLUMNS, finding_title, is_underlying_cause, with_invocation, wrap};
-use defib_model::story::Story;
+use defib_model::scenario::Scenario;
 
 /// Times are milliseconds since the first fault, unless they say otherwise.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -120,12 +120,12 @@ fn ms(duration: Duration) -> u64 {
 impl Verdict {
     /// `alone` is the state of the API over time without defib, and the end of that rehearsal.
     pub(super) fn of(
-        story: &Story,
+        story: &Scenario,
         mode: OperatingMode,
         played: &Played,
         alone: &(Vec<(Duration, bool)>, Duration),
     ) -> Verdict {
-        let counted_at = story.counted_at();
+        let counted_at = story.recovery_start();
         let (restored, away) = service(&played.service, played.ended, counted_at);
         let (alone_restored, alone_away) = service(&alone.0, alone.1, counted_at);
         let mut verdict = Verdict {
@@ -140,8 +140,8 @@ impl Verdict {
             unchecked: played.unchecked.clone(),
             unproven: BTreeSet::new(),
             announced: false,
-            about: story.named,
-            not_named: story.named.to_vec(),
+            about: story.expected_findings,
+            not_named: story.expected_findings.to_vec(),
             actions: Vec::new(),
             holds: BTreeMap::new(),
             led_past_ms: None,
@@ -152,8 +152,8 @@ impl Verdict {
             ratio: restored.zip(alone_restored).and_then(|(ours, alone)| ratio(ours, alone)),
             away_ms: ms(away),
             alone_away_ms: ms(alone_away),
-            counted_from: story.cues.get(story.counted_from).map_or_else(String::new, |cue| cue.text.clone()),
-            counted_from_the_end: story.cues.get(story.counted_from).is_some_and(|cue| !cue.breaks),
+            counted_from: story.events.get(story.recovery_from).map_or_else(String::new, |cue| cue.text.clone()),
+            counted_from_the_end: story.events.get(story.recovery_from).is_some_and(|cue| !cue.injects),
             now: played.headline.clone(),
             prevention: played.prevention.clone(),
             person: played.prevention.clone(),
@@ -166,7 +166,7 @@ impl Verdict {
             }
         }
         // If defib's actions end the outage within the VIP's lease, the VIP is never lost.
-        if !verdict.actions.is_empty() && away < defib_model::vip::LEASE {
+        if !verdict.actions.is_empty() && away < defib_model::vip::LEASE_DURATION {
             verdict.not_named.retain(|wanted| *wanted != "vip-lost");
         }
         verdict.ok = played.end == End::Served && verdict.not_named.is_empty();
@@ -394,15 +394,15 @@ mod tests {
 
     use super::*;
     use crate::journal::records;
-    use defib_model::story;
-    use defib_model::world::BEGINS;
+    use defib_model::scenario;
+    use defib_model::world::START_TIME;
 
     const SECOND: Duration = Duration::from_secs(1);
 
     fn record(after_s: u32, kind: &str, body: Value) -> NewRecord {
         records::process_record(
             RecordBody::from_columns(kind, &body),
-            BEGINS.after(crate::daemon::rehearsal::QUIET + SECOND * after_s),
+            START_TIME.after(crate::daemon::rehearsal::QUIET + SECOND * after_s),
         )
     }
 
@@ -421,7 +421,7 @@ mod tests {
 
     #[test]
     fn service_is_counted_from_the_cue_that_let_it_return() {
-        let story = story::named("back-off").unwrap();
+        let story = scenario::find("back-off").unwrap();
         let raised = |finding: &str| json!({"finding": finding, "scope": "cluster", "change": "raised"});
         let records = vec![
             record(1, "finding", raised("etcd-quorum-lost")),
@@ -453,19 +453,23 @@ mod tests {
             row("apiserver-down", "cp2", "cleared"),
         ];
         let played = Played { prevention: Some("Add memory.".to_owned()), ..played(End::Served, &[], records) };
-        let verdict =
-            json!(Verdict::of(&story::named("vip-lost").unwrap(), OperatingMode::Act, &played, &(Vec::new(), SECOND)));
+        let verdict = json!(Verdict::of(
+            &scenario::find("vip-lost").unwrap(),
+            OperatingMode::Act,
+            &played,
+            &(Vec::new(), SECOND)
+        ));
         assert_eq!(verdict["open"], json!(["apiserver-down cp1", "vip-lost"]));
         assert_eq!(verdict["person"], "Add memory.");
     }
 
     #[test]
     fn what_was_never_found_or_never_came_back_is_no_success() {
-        let story = story::named("vip-lost").unwrap();
+        let story = scenario::find("vip-lost").unwrap();
         let alone = (Vec::new(), SECOND);
         let blind = Verdict::of(&story, OperatingMode::Act, &played(End::Served, &[], Vec::new()), &alone);
         assert!(blind.exit() == Exit::Unhealthy && blind.sentence().contains("vip-lost"), "{blind:?}");
-        let story = story::named("kill-etcd").unwrap();
+        let story = scenario::find("kill-etcd").unwrap();
         let away = Verdict::of(&story, OperatingMode::Act, &played(End::GaveUp, &[(1, false)], Vec::new()), &alone);
         assert!(away.exit() == Exit::Unhealthy && away.restored_ms.is_none() && away.sentence().contains("NOT back"));
         let ended = Verdict::of(&story, OperatingMode::Act, &played(End::Signal("SIGINT"), &[], Vec::new()), &alone);

@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use super::{End, Played, QUIET, Rehearsal};
 use crate::journal::NewRecord;
-use defib_model::bystander::{Bystander, Seen};
-use defib_model::story::{Cue, Story};
-use defib_model::{Model, STEP};
+use defib_model::observer::{ModelEvent, ModelObserver};
+use defib_model::scenario::{Scenario, ScenarioEvent};
+use defib_model::{ClusterModel, STEP};
 
 /// Service counts as back after this time without a loss.
 const STEADY: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ const WAIT_MIN: Duration = Duration::from_millis(2);
 
 /// The progress of a rehearsal.
 pub(super) struct Course {
-    story: Story,
+    story: Scenario,
     speed: Option<f64>,
     /// A person watches, and needs time to approve a run.
     watched: bool,
@@ -43,7 +43,7 @@ pub(super) struct Course {
     given: usize,
     /// A real time and the virtual time that belongs to it, from the last change of the speed.
     since: (Instant, MonotonicTime),
-    bystander: Bystander,
+    bystander: ModelObserver,
     pub(super) service: Vec<(Duration, bool)>,
     served_since: Option<MonotonicTime>,
     /// How long service must have been back at the end.
@@ -59,7 +59,7 @@ impl Course {
         Course { steady, ..Course::of(rehearsal.story.clone(), rehearsal.speed) }
     }
 
-    pub(super) fn of(story: Story, speed: Option<f64>) -> Course {
+    pub(super) fn of(story: Scenario, speed: Option<f64>) -> Course {
         let first = MonotonicTime(0) + QUIET;
         Course {
             story,
@@ -71,7 +71,7 @@ impl Course {
             first,
             given: 0,
             since: (Instant::now(), first),
-            bystander: Bystander::default(),
+            bystander: ModelObserver::default(),
             service: Vec::new(),
             served_since: None,
             steady: STEADY,
@@ -81,7 +81,7 @@ impl Course {
     }
 
     pub(super) fn next_cue(&self) -> Option<MonotonicTime> {
-        self.story.cues.get(self.given).map(|cue| self.first + cue.at)
+        self.story.events.get(self.given).map(|cue| self.first + cue.at)
     }
 
     /// Virtual seconds in a real one now: at most one while a person is asked.
@@ -132,18 +132,18 @@ impl Course {
     }
 
     /// Applies the cues that are due, and returns them.
-    pub(super) fn give(&mut self, model: &mut Model, now: MonotonicTime) -> Vec<Cue> {
+    pub(super) fn give(&mut self, model: &mut ClusterModel, now: MonotonicTime) -> Vec<ScenarioEvent> {
         let mut said = Vec::new();
         while self.next_cue().is_some_and(|at| at <= now) {
             if self.given == 0 {
                 self.since = (Instant::now(), self.first);
             }
-            let cue = &self.story.cues[self.given];
+            let cue = &self.story.events[self.given];
             for fault in &cue.faults {
-                if cue.breaks {
-                    model.inflict(fault);
+                if cue.injects {
+                    model.inject(fault);
                 } else {
-                    model.mend(fault);
+                    model.clear_fault(fault);
                 }
             }
             said.push(cue.clone());
@@ -159,7 +159,7 @@ impl Course {
     }
 
     /// Advances the model, and returns what an observer sees at each of its steps.
-    pub(super) fn follow(&mut self, model: &mut Model, now: MonotonicTime) -> Vec<Seen> {
+    pub(super) fn follow(&mut self, model: &mut ClusterModel, now: MonotonicTime) -> Vec<ModelEvent> {
         let mut said = Vec::new();
         while model.now() + STEP <= now {
             model.advance(model.now() + STEP);
@@ -169,23 +169,23 @@ impl Course {
     }
 
     /// What an observer sees now. Before the story begins, this is nothing.
-    fn look(&mut self, model: &Model, now: MonotonicTime) -> Vec<Seen> {
+    fn look(&mut self, model: &ClusterModel, now: MonotonicTime) -> Vec<ModelEvent> {
         if self.given == 0 && now < self.first - STEADY {
             return Vec::new();
         }
-        let served = model.takes_writes();
+        let served = model.accepts_writes();
         if self.service.last().is_none_or(|(_, was)| *was) != served {
             self.service.push((now.since(self.first), served));
         }
         self.served_since = served.then(|| self.served_since.unwrap_or(now));
-        self.bystander.look(model)
+        self.bystander.poll(model)
     }
 
     /// Whether the rehearsal ends now. `whole`: nothing is broken any more. While something may still recover by
     /// itself, virtual time runs at full speed.
     pub(super) fn ends(&mut self, now: MonotonicTime, runs: bool, whole: bool) -> Option<End> {
-        let last = self.first + self.story.lasts();
-        if self.over || self.given < self.story.cues.len() {
+        let last = self.first + self.story.duration();
+        if self.over || self.given < self.story.events.len() {
             return None;
         }
         let steady = self.served_since.is_some_and(|since| now.since(since.max(last)) >= self.steady);

@@ -12,14 +12,14 @@ use defib_engine::record::{IncidentState, JournalBatch, JournalRecord, RecordedC
 use defib_engine::time::{MonotonicTime, UnixMs};
 
 use super::*;
-use defib_model::Model;
-use defib_model::fault::{Fault, KINDS};
-use defib_model::vip::Way;
-use defib_model::world::{self, CLUSTER, World};
+use defib_model::ClusterModel;
+use defib_model::fault::{BASIC_FAULTS, Fault};
+use defib_model::vip::VipMode;
+use defib_model::world::{self, CLUSTER, SimulatedWorld};
 
 fn settings() -> FleetSettings {
     let playbooks = defib_config::playbook::load_playbooks(defib_config::playbook::BUILTIN_PLAYBOOKS, None).unwrap();
-    world::settings(3, OperatingMode::Act, playbooks)
+    world::model_settings(3, OperatingMode::Act, playbooks)
 }
 
 fn now(seconds: u64) -> ClockReading {
@@ -32,12 +32,12 @@ fn now(seconds: u64) -> ClockReading {
 /// Returns every probe result of a simulated cluster while each basic fault is injected.
 fn model_events() -> Vec<EngineEvent> {
     let settings = settings();
-    let mut world = World::new(&settings, Model::well(3, Way::KubeVip, 7), 7);
+    let mut world = SimulatedWorld::new(&settings, ClusterModel::healthy(3, VipMode::KubeVip, 7), 7);
     let mut events = Vec::new();
     for second in 0..240_u64 {
         let index = usize::try_from(second / 8).unwrap();
-        if let (Some((kind, _)), 0) = (KINDS.get(index), second % 8) {
-            world.model.inflict(&Fault { kind: *kind, node: format!("cp{}", second % 3 + 1) });
+        if let (Some((kind, _)), 0) = (BASIC_FAULTS.get(index), second % 8) {
+            world.model.inject(&Fault { kind: *kind, node: format!("cp{}", second % 3 + 1) });
         }
         events.extend(world.advance(MonotonicTime(second * 1_000), true));
     }

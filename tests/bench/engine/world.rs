@@ -12,8 +12,8 @@ use defib_engine::saved::SavedState;
 use defib_engine::schedule::ProbeSchedule;
 use defib_engine::settings::{ClusterSettings, OperatingMode};
 use defib_engine::time::{ClockReading, MonotonicTime, UnixMs};
-use defib_model::Model;
-use defib_model::vip::Way;
+use defib_model::ClusterModel;
+use defib_model::vip::VipMode;
 
 /// Design §16 counts so many.
 pub(crate) const CLUSTERS: usize = 500;
@@ -67,7 +67,7 @@ fn settings(clusters: usize, playbooks: Vec<Playbook>) -> FleetSettings {
 
 /// Who is asked when, and what they say.
 pub(crate) struct World {
-    model: Model,
+    model: ClusterModel,
     asked: Vec<(ProbeTarget, ProbeKind)>,
     schedule: ProbeSchedule,
 }
@@ -83,7 +83,7 @@ impl World {
         }
         let every = asked.iter().map(|(_, kind)| kind.interval()).collect();
         let schedule = ProbeSchedule::new(every, SEED, MonotonicTime(0));
-        World { model: Model::well(NODES.len() as u64, Way::Talos, SEED), asked, schedule }
+        World { model: ClusterModel::healthy(NODES.len() as u64, VipMode::Talos, SEED), asked, schedule }
     }
 
     /// What is seen until then, each with when, in order.
@@ -93,7 +93,7 @@ impl World {
             let Some(index) = self.schedule.take_due(due) else { break };
             let (target, kind) = &self.asked[index];
             self.model.advance(due);
-            let (after, answer) = self.model.answer(target, *kind);
+            let (after, answer) = self.model.probe(target, *kind);
             let at = due + after;
             let observation = Observation {
                 target: target.clone(),

@@ -1,23 +1,23 @@
-//! The figures that the model's etcd members and machines report, counted up as time passes.
+//! The metrics that the model's etcd members and machines report, accumulated over time.
 
 use defib_engine::observation::{
     CpuTimes, EtcdMember, EtcdMembers, EtcdMetrics, FilesystemUsage, HistogramSample, NodeName, TalosMachine,
 };
 use defib_engine::time::MonotonicTime;
 
-use super::node::Node;
-use super::world::BEGINS;
-use super::{Model, STEP};
+use super::node::SimulatedNode;
+use super::world::START_TIME;
+use super::{ClusterModel, STEP};
 
 /// How often a member writes its log in one step.
-const WRITES: f64 = 2.0;
+const WRITES_PER_STEP: f64 = 2.0;
 /// The uptime of a machine that has not rebooted since the model started.
-const UP_FOR_S: u64 = 3 * 24 * 3_600;
+const INITIAL_UPTIME_S: u64 = 3 * 24 * 3_600;
 const GIB: u64 = 1 << 30;
 
 /// The counters of one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Counters {
+pub struct NodeCounters {
     /// Writes that took about a millisecond.
     fast_writes: f64,
     /// Writes that took about half a second.
@@ -27,18 +27,18 @@ pub struct Counters {
     idle_s: f64,
     heartbeat_failures: f64,
     /// Messages from its member that a peer did not receive.
-    pub(super) unsent: f64,
+    pub(super) peer_send_failures: f64,
 }
 
-impl Counters {
+impl NodeCounters {
     /// Counts one step.
     pub fn advance(&mut self, slow_disk: bool, starved: bool) {
         let step_s = STEP.as_secs_f64();
         if slow_disk || starved {
-            self.slow_writes += WRITES;
+            self.slow_writes += WRITES_PER_STEP;
             self.heartbeat_failures += 0.2;
         } else {
-            self.fast_writes += WRITES;
+            self.fast_writes += WRITES_PER_STEP;
         }
         let (steal, busy) = if starved { (0.7, 0.3) } else { (0.0, 0.2) };
         self.steal_s += steal * step_s;
@@ -47,9 +47,9 @@ impl Counters {
     }
 }
 
-impl Model {
-    pub(super) fn members(&self) -> EtcdMembers {
-        let member = |(name, node): (&NodeName, &Node)| EtcdMember {
+impl ClusterModel {
+    pub(super) fn member_list(&self) -> EtcdMembers {
+        let member = |(name, node): (&NodeName, &SimulatedNode)| EtcdMember {
             id: node.number,
             name: name.clone(),
             learner: false,
@@ -59,7 +59,7 @@ impl Model {
         EtcdMembers { cluster_id: 1, members: self.nodes.iter().map(member).collect(), probed_address: None }
     }
 
-    pub(super) fn metrics(&self, name: &NodeName, node: &Node) -> EtcdMetrics {
+    pub(super) fn etcd_metrics(&self, name: &NodeName, node: &SimulatedNode) -> EtcdMetrics {
         let (fast, slow) = (node.counters.fast_writes, node.counters.slow_writes);
         // The bucket bounds of etcd: from 1 ms, doubling.
         let bounds = (0..14).map(|n| 0.001 * f64::from(1 << n)).chain([f64::INFINITY]);
@@ -68,30 +68,30 @@ impl Model {
         EtcdMetrics {
             fsync: writes.clone(),
             commit: writes,
-            has_leader: Some(self.etcd.serves(name)),
+            has_leader: Some(self.etcd.is_serving(name)),
             is_leader: Some(self.etcd.leader.as_ref() == Some(name)),
-            leader_changes: Some(count(self.etcd.elections)),
+            leader_changes: Some(to_f64(self.etcd.elections)),
             heartbeat_send_failures: Some(node.counters.heartbeat_failures.floor()),
-            peer_sent_failures: Some(node.counters.unsent),
+            peer_sent_failures: Some(node.counters.peer_send_failures),
             // In the model, every lost member shows in the failed messages.
             received_bytes: Vec::new(),
             proposals_failed: Some(0.0),
             slow_apply: Some(0.0),
             peer_round_trip: HistogramSample::default(),
             quota_bytes: Some(2.0e9),
-            db_size_bytes: Some(if node.ills.no_space { 2.0e9 } else { 4.0e7 }),
-            db_in_use_bytes: Some(if node.ills.no_space { 1.99e9 } else { 3.0e7 }),
+            db_size_bytes: Some(if node.faults.no_space { 2.0e9 } else { 4.0e7 }),
+            db_in_use_bytes: Some(if node.faults.no_space { 1.99e9 } else { 3.0e7 }),
             resident_bytes: None,
-            process_start_s: Some(count(node.booted.0) / 1_000.0),
+            process_start_s: Some(to_f64(node.booted_at.0) / 1_000.0),
         }
     }
 
-    fn boot_time_s(&self, node: &Node) -> u64 {
-        let begins_s = u64::try_from(BEGINS.0 / 1_000).unwrap_or(0);
-        if node.booted == MonotonicTime(0) { begins_s - UP_FOR_S } else { begins_s + node.booted.0 / 1_000 }
+    fn boot_time_s(&self, node: &SimulatedNode) -> u64 {
+        let start_s = u64::try_from(START_TIME.0 / 1_000).unwrap_or(0);
+        if node.booted_at == MonotonicTime(0) { start_s - INITIAL_UPTIME_S } else { start_s + node.booted_at.0 / 1_000 }
     }
 
-    pub(super) fn machine(&self, node: &Node) -> TalosMachine {
+    pub(super) fn machine_metrics(&self, node: &SimulatedNode) -> TalosMachine {
         let counters = &node.counters;
         TalosMachine {
             memory_total_bytes: node.memory_bytes,
@@ -103,7 +103,7 @@ impl Model {
                 steal_s: counters.steal_s,
                 ..CpuTimes::default()
             },
-            load1: if node.ills.lacks_cpu() { 12.0 } else { 0.4 },
+            load1: if node.faults.lacks_cpu() { 12.0 } else { 0.4 },
             load5: 0.4,
             load15: 0.4,
             processes_running: 1,
@@ -115,13 +115,13 @@ impl Model {
                 available_bytes: 60 * GIB,
             }],
             watchdog: Some(true),
-            clock_offset_ms: Some(node.ills.clock_offset_ms),
+            clock_offset_ms: Some(node.faults.clock_offset_ms),
             clock_uncertainty_ms: 2,
         }
     }
 }
 
-/// Converts a count. The model's figures are far below 2⁵³.
-fn count(of: u64) -> f64 {
-    u32::try_from(of).map_or(f64::from(u32::MAX), f64::from)
+/// Converts a count. The model's values are far below 2⁵³.
+fn to_f64(count: u64) -> f64 {
+    u32::try_from(count).map_or(f64::from(u32::MAX), f64::from)
 }
